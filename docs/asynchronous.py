@@ -37,13 +37,13 @@ def source() -> str:
     methods = [method for kind in classes for method in _methods(kind)]
     names = {method.name for method in methods}
     for method in methods:
-        _Awaits({f"self.{name}" for name in names} | {"self._door.call"}).visit(method)
+        _Awaits({f"self.{name}" for name in names} | {"self._transport.call"}).visit(method)
         _await_in_example(method, names)
     text = "\n\n    ".join(ast.unparse(_as_async(method)).replace("\n", "\n    ") for method in methods)
     body = (
         f"{HEAD}\n{_imports(classes)}\n\nclass AsyncVerbs:\n"
         '    """The operations of `Tessera` as coroutines."""\n\n'
-        "    _door: Any\n\n"
+        "    _transport: Any\n\n"
         f"    {text}\n"
     )
     return tidied(body, HOME)

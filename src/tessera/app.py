@@ -14,14 +14,14 @@ from tessera.access.grants import OWNER, Caller
 from tessera.access.key_lookup import digest
 from tessera.access.keys import caller_for
 from tessera.core import trace_context
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.names import HOW_TO_GET_POSTGRES
-from tessera.core.progress import Tell, quietly
-from tessera.core.store_urls import Where, chosen_url, file_of, is_d1, is_database, is_service, path_of
+from tessera.core.progress import ProgressCallback, ignore_progress
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.store_urls import Where, file_of, is_d1, is_database, is_service, path_of, resolve_store_url
 from tessera.library import Tessera
-from tessera.lite.chosen_log import chosen, later, the_stores_own
+from tessera.lite.configured_log import lazy_log, open_local_log, open_log
 from tessera.queue import task_traces, waitable
 from tessera.storage import store_files
 from tessera.surface import SURFACE
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from tessera.core.models import Model
     from tessera.library.upkeep import Keeper
     from tessera.lite.ordered_log import OrderedLog
-    from tessera.storage.port import Engine, EngineOnLoop, Verb
+    from tessera.storage.port import AsyncEngine, Engine, Verb
     from tessera.storage.transfer_tables import Source, Target
 
 POLL_SECONDS = 0.1  # polling interval of an operation that waits
@@ -61,7 +61,7 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
         with tessera.open("tessera.db") as store:
             store.define_queue("mail")
     """
-    url = chosen_url(url)
+    url = resolve_store_url(url)
     if is_service(url):
         from tessera.client import Client  # imported lazily: a local store does not need it
 
@@ -113,7 +113,7 @@ def serve(
         tls=files,
         insecure=insecure,
         beside=beside,
-        log=chosen(real),
+        log=open_log(real),
         notifier=notifier,
     )
 
@@ -124,7 +124,7 @@ def restore(
     *,
     force: bool = False,
     unsound: bool = False,
-    tell: Tell = quietly,
+    tell: ProgressCallback = ignore_progress,
     runtime: Runtime | None = None,
 ) -> models.Restored:
     """Restore a store from a backup.
@@ -150,16 +150,18 @@ def restore(
         Unavailable: The store is in use, or verification found problems and `unsound` is not set.
     """
     runtime = runtime or real_runtime()
-    if is_d1(chosen_url(url)):
+    if is_d1(resolve_store_url(url)):
         from tessera.upkeep import d1
 
         if force:
             raise InvalidRequest("a store on D1 cannot be replaced; specify an empty database")
-        return d1.restore(os.fsdecode(file), chosen_url(url), runtime, unsound=unsound, tell=tell)
+        return d1.restore(
+            os.fsdecode(file), resolve_store_url(url), runtime, unsound=unsound, on_progress=tell
+        )
     from tessera.upkeep import backup
 
     path = file_of(url)
-    return backup.restore(path, os.fsdecode(file), runtime, force=force, unsound=unsound, tell=tell)
+    return backup.restore(path, os.fsdecode(file), runtime, force=force, unsound=unsound, on_progress=tell)
 
 
 def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> models.Epoch:
@@ -182,15 +184,15 @@ def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> mo
         Unavailable: Another process has the PostgreSQL database open.
     """
     existing(url)
-    if is_service(chosen_url(url)):
+    if is_service(resolve_store_url(url)):
         raise InvalidRequest("this operation needs direct access to the store; specify its file or database")
     runtime = runtime or real_runtime()
-    if is_database(chosen_url(url)):
+    if is_database(resolve_store_url(url)):
         _require_psycopg()
         from tessera.storage.postgres.other_nodes import alone
 
-        alone(chosen_url(url), runtime)
-    transport = _transport(chosen_url(url), runtime)
+        alone(resolve_store_url(url), runtime)
+    transport = _transport(resolve_store_url(url), runtime)
     try:
         return transport.keeper().new_epoch()
     finally:
@@ -202,7 +204,7 @@ def migrate_store(
     target: Where,
     *,
     unsound: bool = False,
-    tell: Tell = quietly,
+    tell: ProgressCallback = ignore_progress,
     runtime: Runtime | None = None,
 ) -> models.Moved:
     """Copy a whole store between SQLite, PostgreSQL and D1, preserving every row, number and receipt.
@@ -229,11 +231,11 @@ def migrate_store(
 
     runtime = runtime or real_runtime()
     with refusals(), ExitStack() as stack:
-        reader = _source(chosen_url(source), runtime)
+        reader = _source(resolve_store_url(source), runtime)
         stack.callback(reader.close)
-        writer = _target(chosen_url(target), runtime)
+        writer = _target(resolve_store_url(target), runtime)
         stack.callback(writer.close)
-        return transfer.move(reader, writer, runtime, unsound=unsound, tell=tell)
+        return transfer.move(reader, writer, runtime, unsound=unsound, on_progress=tell)
 
 
 def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> models.Diagnosis:
@@ -246,15 +248,15 @@ def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> model
     Returns:
         The findings, described in plain language.
     """
-    if is_database(chosen_url(url)):
+    if is_database(resolve_store_url(url)):
         _require_psycopg()
         from tessera.upkeep import doctor_postgres
 
-        return doctor_postgres.doctor(chosen_url(url), runtime or real_runtime())
-    if is_d1(chosen_url(url)):
+        return doctor_postgres.doctor(resolve_store_url(url), runtime or real_runtime())
+    if is_d1(resolve_store_url(url)):
         from tessera.upkeep import d1
 
-        return d1.doctor(chosen_url(url), runtime or real_runtime())
+        return d1.doctor(resolve_store_url(url), runtime or real_runtime())
     from tessera.upkeep.doctor import doctor as diagnosed
 
     return diagnosed(file_of(url), runtime or real_runtime())
@@ -265,11 +267,11 @@ def existing(url: Where | None = None) -> None:
 
     PostgreSQL and D1 databases are not checked, because they exist before they contain a store.
     """
-    if not (is_database(chosen_url(url)) or is_d1(chosen_url(url))):
+    if not (is_database(resolve_store_url(url)) or is_d1(resolve_store_url(url))):
         store_files.existing(file_of(url))
 
 
-class DirectDoor:
+class LocalTransport:
     """The transport for a store in this process, with all permissions or with those of an API key."""
 
     def __init__(
@@ -281,7 +283,7 @@ class DirectDoor:
         log: OrderedLog | None = None,
         poll_seconds: float = POLL_SECONDS,
     ) -> None:
-        self._log = the_stores_own() if log is None else log
+        self._log = open_local_log() if log is None else log
         self._poll_seconds = poll_seconds
         self._engine = engine
         self._runtime = runtime
@@ -299,12 +301,12 @@ class DirectDoor:
         run, caller = _guarded(verb), self._caller()
         request: Model = task_traces.of_tasks(models.decode(ask, row.ask), trace_context.current())
         if row.body == "bytes" or row.takes_steps:
-            from tessera.files.upload_bodies import hash_of, takes
-            from tessera.storage.operations import carry_out
+            from tessera.files.upload_bodies import chunk_reader, hash_of
+            from tessera.storage.operations import run_steps
 
             if row.body == "bytes":
-                return carry_out(row.verb(request, hash_of(body)), self._engine, caller, takes(body))
-            return carry_out(row.verb(request, self._log), self._engine, caller, rest=self._runtime.sleep)
+                return run_steps(row.verb(request, hash_of(body)), self._engine, caller, chunk_reader(body))
+            return run_steps(row.verb(request, self._log), self._engine, caller, rest=self._runtime.sleep)
         engine, seconds = self._engine, waitable.seconds(request)
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US) if seconds else 0
         while True:
@@ -313,16 +315,16 @@ class DirectDoor:
                 if row.reads
                 else engine.submit(run, caller, request).result()
             )
-            if not seconds or waitable.is_enough(response):
+            if not seconds or waitable.ends_wait(response):
                 return response
             if (left := (until_us - self._runtime.elapsed_us()) / SECOND_US) <= 0:
                 return response
             self._runtime.sleep(min(left, self._poll_seconds))
             caller = self._caller()
 
-    def as_key(self, secret: str) -> DirectDoor:
+    def as_key(self, secret: str) -> LocalTransport:
         """Return a transport to the same store that authenticates with the given API key."""
-        return DirectDoor(
+        return LocalTransport(
             self._engine, self._runtime, self._keeper, digest(secret), self._log, self._poll_seconds
         )
 
@@ -351,7 +353,7 @@ def _guarded(operation: str) -> Verb:
     return SURFACE[operation].run()
 
 
-def _transport(url: str, runtime: Runtime) -> DirectDoor:
+def _transport(url: str, runtime: Runtime) -> LocalTransport:
     if is_database(url):
         return _postgres_transport(url, runtime)
     if is_d1(url):
@@ -359,7 +361,7 @@ def _transport(url: str, runtime: Runtime) -> DirectDoor:
     from tessera.storage.sqlite.thread_engine import DirectEngine
 
     path = path_of(url)
-    engine, log = DirectEngine(path, runtime), later(runtime)
+    engine, log = DirectEngine(path, runtime), lazy_log(runtime)
 
     def keeper() -> Keeper:
         # imported lazily: task operations do not need it
@@ -367,29 +369,29 @@ def _transport(url: str, runtime: Runtime) -> DirectDoor:
 
         return FileKeeper(path, engine, runtime, log)
 
-    return DirectDoor(engine, runtime, keeper, log=log)
+    return LocalTransport(engine, runtime, keeper, log=log)
 
 
-def _postgres_transport(url: str, runtime: Runtime) -> DirectDoor:
+def _postgres_transport(url: str, runtime: Runtime) -> LocalTransport:
     _require_psycopg()
     from tessera.storage.postgres.engine import PostgresEngine
     from tessera.upkeep.backup import DatabaseKeeper
 
-    engine, log = PostgresEngine(url, runtime), later(runtime)
-    return DirectDoor(engine, runtime, lambda: DatabaseKeeper(engine, log), log=log)
+    engine, log = PostgresEngine(url, runtime), lazy_log(runtime)
+    return LocalTransport(engine, runtime, lambda: DatabaseKeeper(engine, log), log=log)
 
 
-def _d1_transport(url: str, runtime: Runtime) -> DirectDoor:
+def _d1_transport(url: str, runtime: Runtime) -> LocalTransport:
     from tessera.storage.d1.engine import D1Engine  # imported lazily, because it loads httpx
     from tessera.upkeep.d1 import D1Keeper
 
-    engine, log = D1Engine(url, runtime), later(runtime)
-    return DirectDoor(
+    engine, log = D1Engine(url, runtime), lazy_log(runtime)
+    return LocalTransport(
         engine, runtime, lambda: D1Keeper(url, engine, runtime, log), log=log, poll_seconds=D1_POLL_SECONDS
     )
 
 
-def _loop_engine_factory(url: str, runtime: Runtime) -> Callable[[asyncio.AbstractEventLoop], EngineOnLoop]:
+def _loop_engine_factory(url: str, runtime: Runtime) -> Callable[[asyncio.AbstractEventLoop], AsyncEngine]:
     if is_database(url):
         _require_psycopg()
         from tessera.storage.postgres.engine import PostgresLoopEngine

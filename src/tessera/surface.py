@@ -41,7 +41,7 @@ class Row(Struct, frozen=True, dict=True):
     header: str | None = None  # a request field that is sent as an HTTP header
     needs_header: bool = False  # the header is required
     waits: bool = False  # supports long polling
-    presses: bool = False  # has a deadline, so it runs ahead of other operations
+    urgent: bool = False  # has a deadline, so it runs ahead of other operations
     provisional: bool = False  # responds immediately, with data that may not be durable yet
     body: str = "json"  # "bytes": the body is the upload; fields go in the path, query and header
     answer_body: str = "json"  # "bytes": the response body is the content; metadata goes in headers
@@ -81,7 +81,7 @@ class Row(Struct, frozen=True, dict=True):
 
         many = None if self.many is None else _import_function(self.many)
         return Guarded(
-            self.verb, many, provisional=self.provisional, patient=self.waits, presses=self.presses
+            self.verb, many, provisional=self.provisional, low_priority=self.waits, urgent=self.urgent
         )
 
 
@@ -158,7 +158,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "queue.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER, "heartbeat",
-        presses=True, tool="core",
+        urgent=True, tool="core",
     ),
     Row(
         "queue.read_lease.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}", _HOLDER,
@@ -190,30 +190,30 @@ _ROWS: tuple[Row, ...] = (
         "key for the queue and the effect class", "cancel", tool="wide",
     ),
     Row("lineage.requeue.requeue", "Requeue", "Successor", "/v1/tasks/requeue", "admin", "requeue"),
-    Row("triage.finding.find_tasks", "FindTasks", "FoundTasks", "/v1/task-search", _ANY, "tasks find", "GET"),
+    Row("triage.search.find_tasks", "FindTasks", "FoundTasks", "/v1/task-search", _ANY, "tasks find", "GET"),
     Row(
-        "triage.finding.count_tasks", "CountTasks", "TaskCount", "/v1/task-search/count", _ANY,
+        "triage.search.count_tasks", "CountTasks", "TaskCount", "/v1/task-search/count", _ANY,
         "tasks find --count", "GET",
     ),
     Row(
-        "triage.finding.failures", "AskFailures", "FailureGroups", "/v1/failures", _ANY, "tasks failures",
+        "triage.search.failures", "AskFailures", "FailureGroups", "/v1/failures", _ANY, "tasks failures",
         "GET",
     ),
     Row(
-        "triage.changing.requeue_tasks", "RequeueTasks", "Requeued", "/v1/changes/requeue", "admin",
+        "triage.bulk_changes.requeue_tasks", "RequeueTasks", "Requeued", "/v1/changes/requeue", "admin",
         "tasks requeue",
     ),
     Row(
-        "triage.changing.cancel_tasks", "CancelTasks", "CancelledTasks", "/v1/changes/cancel", "admin",
+        "triage.bulk_changes.cancel_tasks", "CancelTasks", "CancelledTasks", "/v1/changes/cancel", "admin",
         "tasks cancel",
     ),
     Row(
-        "triage.changing.dismiss_tasks", "DismissTasks", "Dismissed", "/v1/changes/dismiss", "admin",
+        "triage.bulk_changes.dismiss_tasks", "DismissTasks", "Dismissed", "/v1/changes/dismiss", "admin",
         "tasks dismiss",
     ),
     Row("triage.editing.edit_tasks", "EditTasks", "Edited", "/v1/changes/edit", "admin", "tasks edit"),
     Row(
-        "triage.changing.change", "AskChange", "Change", "/v1/changes/{change_id}", "admin", "tasks undo",
+        "triage.bulk_changes.change", "AskChange", "Change", "/v1/changes/{change_id}", "admin", "tasks undo",
         "GET",
     ),
     Row("triage.workers.workers", "AskWorkers", "Workers", "/v1/workers", _ANY, "workers", "GET"),
@@ -284,12 +284,12 @@ _ROWS: tuple[Row, ...] = (
         "schedules remove",
     ),
     Row(
-        "retention.terms.retention", "Nothing", "Retention", "/v1/retention", "admin", "retention show",
+        "retention.periods.retention", "Nothing", "Retention", "/v1/retention", "admin", "retention show",
         "GET",
     ),
-    Row("retention.terms.set_retention", "SetRetention", "Term", "/v1/retention", "admin", "retention set"),
+    Row("retention.periods.set_retention", "SetRetention", "Term", "/v1/retention", "admin", "retention set"),
     Row(
-        "retention.terms.expired", "AskExpired", "Expired", "/v1/retention/expired", "admin",
+        "retention.periods.expired", "AskExpired", "Expired", "/v1/retention/expired", "admin",
         "retention set --dry-run", "GET",
     ),
     Row(
@@ -326,9 +326,9 @@ _ROWS: tuple[Row, ...] = (
         provisional=True,
     ),
     Row("queue.queries.events", "ListEvents", "Events", "/v1/events", "admin", "events", "GET"),
-    Row("alerts.verbs.alerts", "ListAlerts", "Alerts", "/v1/alerts", "admin", "alerts list", "GET"),
+    Row("alerts.operations.alerts", "ListAlerts", "Alerts", "/v1/alerts", "admin", "alerts list", "GET"),
     Row(
-        "alerts.verbs.dismiss_alert", "AlertRef", "Alert", "/v1/alerts/{alert_id}/dismiss", "admin",
+        "alerts.operations.dismiss_alert", "AlertRef", "Alert", "/v1/alerts/{alert_id}/dismiss", "admin",
         "alerts dismiss",
     ),
     Row(

@@ -26,9 +26,9 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from tessera.app import DirectDoor, open
-from tessera.core.clock_and_chance import Runtime, real_runtime
+from tessera.app import LocalTransport, open
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 from tessera.storage.port import Verb
 from tessera.storage.sqlite.loop_engine import LoopEngine
@@ -187,7 +187,7 @@ def open_on_loop(path: str, *, runtime: Runtime | None = None) -> Tessera:
     """
     runtime = runtime or real_runtime()
     engine = LoopThread(path, runtime)
-    return Tessera(DirectDoor(engine, runtime, lambda: Keeper(path, engine, runtime)))
+    return Tessera(LocalTransport(engine, runtime, lambda: Keeper(path, engine, runtime)))
 
 
 def die_at(point: str, command: Sequence[str], *, timeout: float = 60) -> None:

@@ -28,8 +28,8 @@ import psycopg
 from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 
-from tessera.core.clock_and_chance import real_runtime
-from tessera.core.temporary_folders import Scratch, sweep
+from tessera.core.runtime import real_runtime
+from tessera.core.temporary_directories import TemporaryDirectory, sweep
 
 START_SECONDS_MAX = 60
 _SCRATCH_PREFIX = "tessera-pg."  # name prefix of the clusters' directories
@@ -94,7 +94,7 @@ class Server:
         self._scratch = None
         if folder is None:
             sweep(_SCRATCH_PREFIX)
-            self._scratch = Scratch(_SCRATCH_PREFIX)
+            self._scratch = TemporaryDirectory(_SCRATCH_PREFIX)
             folder = self._scratch.path
         self.folder = folder
         self.programs = self._reachable(programs())

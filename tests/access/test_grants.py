@@ -66,8 +66,8 @@ def test_who_a_grant_makes() -> None:
 )  # fmt: skip
 def test_queues_and_kinds(caller: Caller, queue: str, kind: str, expected: type[TesseraError] | None) -> None:
     """A queue or kind outside the grant is forbidden, even for an admin key. Names must match exactly."""
-    assert verdict(grants.covers_task, caller, queue, kind) is expected
-    assert grants.sees_queue(caller, queue) is (verdict(grants.covers_queue, caller, queue) is None)
+    assert verdict(grants.require_task_access, caller, queue, kind) is expected
+    assert grants.sees_queue(caller, queue) is (verdict(grants.require_queue_access, caller, queue) is None)
 
 
 @pytest.mark.parametrize("effect", [READ, INTERNAL, REPO, PUBLIC])
@@ -75,21 +75,21 @@ def test_queues_and_kinds(caller: Caller, queue: str, kind: str, expected: type[
 def test_effect_classes(caller: Caller, effect: int) -> None:
     """An effect class must be in the grant, and starting a broad one also needs the admin scope."""
     holds = caller in (WIDE, CHIEF, OWNER) or effect == READ
-    assert verdict(grants.holds_effect, caller, effect) is (None if holds else ScopeDenied)
+    assert verdict(grants.require_effect_class, caller, effect) is (None if holds else ScopeDenied)
     starts = holds and (effect in (READ, INTERNAL) or caller.admin)
     assert verdict(grants.may_start, caller, effect) is (None if starts else ScopeDenied)
 
 
 def test_admins_and_the_owner() -> None:
     """Admin operations need the admin scope. Owner operations must be called without a key."""
-    assert [verdict(grants.is_admin, one) for one in (PLAIN, WIDE, ADMIN, CHIEF, OWNER)] == [
+    assert [verdict(grants.require_admin, one) for one in (PLAIN, WIDE, ADMIN, CHIEF, OWNER)] == [
         ScopeDenied,
         ScopeDenied,
         None,
         None,
         None,
     ]
-    assert [verdict(grants.is_owner, one) for one in (PLAIN, CHIEF, OWNER)] == [
+    assert [verdict(grants.require_owner, one) for one in (PLAIN, CHIEF, OWNER)] == [
         ScopeDenied,
         ScopeDenied,
         None,

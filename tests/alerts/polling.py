@@ -9,7 +9,7 @@ from typing import Any
 
 from tessera.alerts.notifier import Notifier
 from tessera.alerts.rules_file import read_rules
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.testing import World
 
@@ -18,7 +18,7 @@ class ManualNotifier:
     """A notifier that a test drives. Backoff follows the `world` clock, and signatures use real time."""
 
     def __init__(self, store: Tessera, rules_file: str, world: World) -> None:
-        self._engine = store._door._engine
+        self._engine = store._transport._engine
         runtime = replace(real_runtime(), elapsed_us=lambda: world.elapsed_us)
         self._notifier = Notifier(read_rules(rules_file), runtime)
         self._runner = asyncio.Runner()

@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 from tessera.alerts import node_role, stored_alerts
-from tessera.alerts.detection import Found, Known, detect
+from tessera.alerts.detection import DetectorState, PollResult, detect
 from tessera.alerts.node_role import name_of_this_node
 from tessera.alerts.rows import AlertRow
 from tessera.alerts.rules_file import Channel, Rule, Rules
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tests.alerts.receiver import SECRET, Receiver
 
@@ -33,14 +33,14 @@ def written(directory: Path, text: str, **receivers: Receiver) -> str:
     return str(file)
 
 
-def look_once(store: Tessera, runtime: Runtime) -> list[AlertRow]:
+def poll_once(store: Tessera, runtime: Runtime) -> list[AlertRow]:
     """Run one alert poll up to the start of delivery, and return the alerts that would be sent."""
-    engine, me = store._door._engine, name_of_this_node(runtime)
+    engine, me = store._transport._engine, name_of_this_node(runtime)
     assert engine.submit(node_role.take_role, me).result()
     assert engine.submit(
-        stored_alerts.store_found, me, engine.read(detect, EVERYTHING, Known(), False)
+        stored_alerts.save_poll, me, engine.read(detect, EVERYTHING, DetectorState(), False)
     ).result()
-    found: Found = engine.read(detect, EVERYTHING, Known(), False)
-    sent = engine.submit(stored_alerts.begin_to_send, me, "desk", found.due["desk"], found.messages).result()
+    found: PollResult = engine.read(detect, EVERYTHING, DetectorState(), False)
+    sent = engine.submit(stored_alerts.begin_delivery, me, "desk", found.due["desk"], found.messages).result()
     engine.submit(node_role.leave_role, me).result()
     return [one.alert for one in sent]

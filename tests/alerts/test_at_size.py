@@ -10,8 +10,8 @@ import pytest
 
 import tessera
 from tessera.alerts import node_role, stored_alerts
-from tessera.alerts.detection import Found, Known, detect
-from tessera.core.clock_and_chance import real_runtime
+from tessera.alerts.detection import DetectorState, PollResult, detect
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.storage import catalogue
 from tests.alerts.polling import fail_with, park_with
@@ -44,23 +44,23 @@ class Sender:
     """A node that runs the transactions for sending batches of alerts to one channel."""
 
     def __init__(self, store: Tessera) -> None:
-        self._engine = store._door._engine
+        self._engine = store._transport._engine
         self._me = node_role.name_of_this_node(real_runtime())
-        self._known = Known()
+        self._known = DetectorState()
         assert self._write(node_role.take_role, self._me)
 
-    def deliver(self) -> list[stored_alerts.Sent]:
+    def deliver(self) -> list[stored_alerts.Delivery]:
         """Save new alerts, and record the delivery of everything that is due."""
         while True:
-            found: Found = self._engine.read(detect, EVERYTHING, self._known, False)
-            assert self._write(stored_alerts.store_found, self._me, found)
+            found: PollResult = self._engine.read(detect, EVERYTHING, self._known, False)
+            assert self._write(stored_alerts.save_poll, self._me, found)
             self._known = found.known
             if not found.known.has_more:
                 break
         found = self._engine.read(detect, EVERYTHING, self._known, False)
-        sent = self._write(stored_alerts.begin_to_send, self._me, "desk", found.due["desk"], found.messages)
+        sent = self._write(stored_alerts.begin_delivery, self._me, "desk", found.due["desk"], found.messages)
         if sent:
-            self._write(stored_alerts.end_to_send, "desk", sent, True, True)
+            self._write(stored_alerts.finish_delivery, "desk", sent, True, True)
         return sent
 
     def _write(self, operation: Any, *args: Any) -> Any:

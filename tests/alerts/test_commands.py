@@ -13,9 +13,9 @@ from click.testing import CliRunner, Result
 
 import tessera
 from tessera.cli.main import main
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tests.alerts.receiver import Receiver
-from tests.alerts.rules import look_once, written
+from tests.alerts.rules import poll_once, written
 
 
 def test_a_service_without_rules_loads_nothing_for_them() -> None:
@@ -79,11 +79,11 @@ def test_open_alerts_are_listed_and_dismissed(tmp_path: Path) -> None:
         store.enqueue(queue="q", kind="k", brief={}, task_id="a")
         store.claim("q", "w")
         store.ask("a", 1, "which one?")
-        (alert,) = look_once(store, real_runtime())
+        (alert,) = poll_once(store, real_runtime())
     listed = run("list", TESSERA_STORE=url)
     run("dismiss", alert.alert_id, TESSERA_STORE=url)
     with tessera.open(url) as store:
-        assert look_once(store, real_runtime())  # the closing message
+        assert poll_once(store, real_runtime())  # the closing message
         assert store.alerts().alerts == []
         assert [question.question for question in store.questions(open=True).questions] == ["which one?"]
 

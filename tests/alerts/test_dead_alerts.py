@@ -9,7 +9,7 @@ import pytest
 from tessera.library import Tessera
 from tessera.testing import World
 from tests.alerts.polling import fail_with
-from tests.alerts.rules import look_once
+from tests.alerts.rules import poll_once
 
 Poll = Callable[[], list[int]]
 
@@ -19,7 +19,7 @@ def poll(store: Tessera, world: World) -> Poll:
     """A function that updates the alerts and returns the number of tasks in each open one."""
 
     def poll() -> list[int]:
-        look_once(store, world.runtime())
+        poll_once(store, world.runtime())
         return [alert.tasks for alert in store.alerts().alerts]
 
     store.define_queue("q", max_attempts=1)

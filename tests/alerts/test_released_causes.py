@@ -7,7 +7,7 @@ import pytest
 import tessera
 from tessera.testing import World
 from tests.alerts.polling import fail_with
-from tests.alerts.rules import look_once
+from tests.alerts.rules import poll_once
 
 RELEASED_CAUSE = "2d6b1489f8fb"  # what earlier releases computed for both errors
 ERRORS = ["HTTP 429", "HTTP 500"]
@@ -22,11 +22,11 @@ def test_the_cause_id_of_an_open_alert_still_selects_its_tasks(
     url = request.getfixturevalue("dsn") if engine == "postgres" else str(directory / "store.db")
     with tessera.open(url) as store:
         store.define_queue("q", max_attempts=1)
-        look_once(store, world.runtime())
+        poll_once(store, world.runtime())
         dead = fail_with(store, ERRORS)
         with monkeypatch.context() as released:
             released.setattr("tessera.alerts.detection.cause_of", lambda error: RELEASED_CAUSE)
-            look_once(store, world.runtime())
+            poll_once(store, world.runtime())
         fail_with(store, ["no disk"])
         (alert,) = store.alerts().alerts
         assert alert.text.endswith(f"--cause {RELEASED_CAUSE}")
@@ -34,5 +34,5 @@ def test_the_cause_id_of_an_open_alert_still_selects_its_tasks(
         found = [task.task_id for task in store.find_tasks(cause=RELEASED_CAUSE).tasks]
         assert sorted(found) == sorted(dead)
         store.requeue_tasks(found)
-        look_once(store, world.runtime())
+        poll_once(store, world.runtime())
         assert [one.text.splitlines()[0] for one in store.alerts().alerts] == ["no disk"]

@@ -97,24 +97,24 @@ class Outage:
     """A backend that fails the next `times` calls, optionally after performing them."""
 
     def __init__(self, door: Door) -> None:
-        self._door = door
+        self._transport = door
         self.times = 0
         self.only: str | None = None  # the operation that fails, or None for all
         self.answers_get_lost = False
 
     def call(self, verb: str, ask: bytes, body: Any = b"") -> Any:
         if self.times == 0 or self.only not in (None, verb):
-            return self._door.call(verb, ask, body)
+            return self._transport.call(verb, ask, body)
         self.times -= 1
         if self.answers_get_lost:
-            self._door.call(verb, ask, body)
+            self._transport.call(verb, ask, body)
         raise Unavailable
 
     def as_key(self, secret: str) -> Door:
-        return self._door.as_key(secret)
+        return self._transport.as_key(secret)
 
     def close(self) -> None:
-        self._door.close()
+        self._transport.close()
 
 
 @pytest.fixture(autouse=True)
@@ -174,7 +174,7 @@ def pipe(tmp_path: Path) -> Iterator[Pipe]:
 @pytest.fixture
 def outage(store: Tessera) -> Outage:
     """A wrapper of the store's backend that can simulate an outage."""
-    return Outage(store._door)
+    return Outage(store._transport)
 
 
 @pytest.fixture

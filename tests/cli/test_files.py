@@ -99,7 +99,7 @@ def test_refusals_reach_the_shell(cli, store, tmp_path) -> None:
 def test_an_existing_file_is_replaced_only_by_whole_bytes(cli, store, tmp_path) -> None:
     """A failed download leaves the existing file unchanged."""
     store.put_blob(DATA)
-    store._door._engine._writer.connection.execute("update chunks set bytes = x'00' where chunk = 1")
+    store._transport._engine._writer.connection.execute("update chunks set bytes = x'00' where chunk = 1")
     out = tmp_path / "out.bin"
     out.write_bytes(b"before")
 

@@ -13,7 +13,7 @@ import apsw
 import pytest
 
 from tessera.library import Tessera
-from tests.lite.workshop import ROLE, furnish, put, won
+from tests.lite.workspace_helpers import ROLE, furnish, put, won
 
 
 @pytest.fixture

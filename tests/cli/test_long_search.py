@@ -10,7 +10,7 @@ from tessera.triage import filters
 @pytest.fixture(autouse=True)
 def _rare_matches(store, monkeypatch: pytest.MonkeyPatch) -> None:
     """1,000 tasks, of which three match and lie in different scans."""
-    monkeypatch.setattr(filters, "TASKS_LOOKED_MAX", 200)
+    monkeypatch.setattr(filters, "TASKS_SCANNED_MAX", 200)
     store.enqueue_batch(
         [
             {"queue": "q", "kind": "k", "brief": {}, "task_id": f"t{n}", "priority": int(n % 300 == 250)}

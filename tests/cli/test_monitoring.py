@@ -12,7 +12,7 @@ import pytest
 from rich.console import Console
 
 from tessera import models
-from tessera.cli.common.show_answer import view
+from tessera.cli.common.render import view
 from tessera.cli.common.text_layout import NATURAL_WIDTH, Facts, Group, Text, is_simple, table
 
 

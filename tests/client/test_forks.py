@@ -11,8 +11,8 @@ from functools import partial
 import pytest
 
 import tessera
-from tessera.core import clock_and_chance
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core import runtime
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.testing import Service
 
@@ -103,4 +103,4 @@ def test_forked_children_generate_distinct_ids() -> None:
     new_id("t_")
     tails = [_output_of(_in_child(lambda: new_id("t_")[-15:])) for _ in range(CHILDREN)]
     assert len({*tails, new_id("t_")[-15:]}) == CHILDREN + 1
-    assert all(isinstance(source, random.Random) for source in clock_and_chance._generators)
+    assert all(isinstance(source, random.Random) for source in runtime._generators)

@@ -9,7 +9,7 @@ import pytest
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EVENT_TYPES
 from tessera.core.states import ENDED, NEW, STATE_NUMBER, STATES, TASK, WAIT_REASONS
-from tessera.core.text_sizes import refuse_longer
+from tessera.core.text_sizes import check_text_size
 
 
 @pytest.mark.parametrize(
@@ -17,10 +17,10 @@ from tessera.core.text_sizes import refuse_longer
 )
 def test_a_size_is_its_bytes(text: str, size: int) -> None:
     """A text as large as the limit passes, one larger is refused with the field and the limit."""
-    refuse_longer(text, "field", size)
-    refuse_longer(None, "field", 0)
+    check_text_size(text, "field", size)
+    check_text_size(None, "field", 0)
     with pytest.raises(InvalidRequest, match=f"^field: larger than {max(size - 1, 0)} bytes"):
-        refuse_longer(text or "x", "field", max(size - 1, 0))
+        check_text_size(text or "x", "field", max(size - 1, 0))
 
 
 # The diagram of the specification, and two more rows: a ready task whose brief is damaged dies, and a

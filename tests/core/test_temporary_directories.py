@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.temporary_folders import Scratch, sweep
+from tessera.core.temporary_directories import TemporaryDirectory, sweep
 from tessera.testing_postgres import Server
 
 HOLD = """
 import sys
-from tessera.core.temporary_folders import Scratch
+from tessera.core.temporary_directories import Scratch
 from tessera.testing_postgres import Server
 made = Scratch("mine-"), Server()
 (made[0].path / "file").write_text("x")
@@ -64,7 +64,7 @@ def test_what_is_no_folder_of_ours_stays(temporary: Path) -> None:
 
 def test_a_folder_is_for_its_user_and_its_time(temporary: Path) -> None:
     """The directory is private, is removed on exit, and can safely be removed twice."""
-    scratch = Scratch("mine-")
+    scratch = TemporaryDirectory("mine-")
     with scratch as path:
         assert path.stat().st_mode & 0o777 == 0o700
         (path / "file").write_text("x")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.settings import from_environ
-from tessera.core.store_urls import chosen_url
+from tessera.core.store_urls import resolve_store_url
 from tessera.core.text_decoding import NotText, decoded, read, setting
 
 TEXT = '{"grün": "日本 🎄"}\r\n'
@@ -64,7 +64,7 @@ def test_a_setting_loses_what_an_env_file_leaves_around_it(
     """Quotes, Windows line endings and spaces around a variable's value are always stripped."""
     monkeypatch.setenv("TESSERA_STORE", value)
 
-    assert chosen_url(None) == setting(value) == "prod.db"
+    assert resolve_store_url(None) == setting(value) == "prod.db"
     assert from_environ({"TESSERA_STORE": value, "TESSERA_PORT": "'80'\r"}).port == 80
 
 

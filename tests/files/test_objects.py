@@ -141,7 +141,7 @@ def test_an_object_whose_bytes_are_damaged(harness: StoreHarness) -> None:
     """A damaged version is refused whole and in slices; its meta and its other versions stay readable."""
     harness.store.put_object("nouns", "k", b"first")
     meta = harness.store.put_object("nouns", "k", b"second", 1)
-    harness.store._door._engine._writer.connection.execute(
+    harness.store._transport._engine._writer.connection.execute(
         "update chunks set bytes = cast('SECOND' as blob) where bytes = cast('second' as blob)"
     )
 

@@ -27,7 +27,7 @@ def staged(harness: StoreHarness, chunks: int) -> Iterator[int]:
     """Start an upload from a file, yield after each staged chunk, and publish at the end."""
     act = put_blob(PutBlob())
     step, taken = next(act), 0
-    engine = harness.store._door._engine
+    engine = harness.store._transport._engine
     try:
         while True:
             if isinstance(step, TakeBytes):
@@ -111,7 +111,7 @@ def test_a_sweep_that_was_cut_off_lets_nobody_publish(harness: StoreHarness) -> 
     """Once a sweep has deleted some chunks of an upload, its put is refused though others are still there."""
     put = begun(harness, 8)
     harness.world.pass_seconds(UPLOAD_SECONDS)
-    harness.store._door._engine.submit(lambda tx, runtime: sweep(tx, runtime)).result()
+    harness.store._transport._engine.submit(lambda tx, runtime: sweep(tx, runtime)).result()
     assert left(harness) == (1, 4)
     with pytest.raises(TesseraError, match="send the content again"):
         list(put)
@@ -135,7 +135,7 @@ def test_two_that_mend_the_same(harness: StoreHarness) -> None:
     """Two uploads that both find a blob damaged repair it once, and the surplus chunks are swept."""
     data = b"x" * MIB * 2
     name = harness.store.put_blob(data)
-    engine = harness.store._door._engine
+    engine = harness.store._transport._engine
     engine._writer.connection.execute("update chunks set bytes = zeroblob(1048576) where chunk = 1")
     first, second = begun(harness, 2), begun(harness, 2)
     list(first)

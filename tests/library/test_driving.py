@@ -18,7 +18,7 @@ from tessera.files.blobs import blob_meta, get_blob
 from tessera.files.models import BlobRef, GetBlob, PutBlob, PutObject
 from tessera.files.put import put_blob, put_object
 from tessera.storage.operations import ReadStep, TakeBytes, VerbStep, Work
-from tessera.storage.operations_on_loop import carry_out_on_loop
+from tessera.storage.operations_async import run_steps_async
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.testing import World
 from tessera.upkeep.reap import reap
@@ -61,7 +61,7 @@ def test_a_put_on_a_loop(tmp_path: Path, size: int) -> None:
     data = hashlib.shake_256(b"x").digest(size)
 
     async def scenario(engine: LoopEngine) -> None:
-        blob = await carry_out_on_loop(put_blob(PutBlob()), engine, OWNER, arriving(data))
+        blob = await run_steps_async(put_blob(PutBlob()), engine, OWNER, arriving(data))
         assert (blob.sha256, blob.size) == (hashlib.sha256(data).hexdigest(), size)
         content = await engine.read(get_blob, OWNER, GetBlob(blob.sha256))
         assert b"".join(content.pieces) == data
@@ -86,7 +86,7 @@ def test_puts_share_the_loop(tmp_path: Path) -> None:
 
         engine.compute = noted
         puts = [
-            carry_out_on_loop(
+            run_steps_async(
                 put_object(PutObject("nouns", f"k{n}")), engine, OWNER, arriving(bytes([n]) * MIB * 2)
             )
             for n in range(8)
@@ -105,7 +105,7 @@ def test_one_of_many_wins_on_a_loop(tmp_path: Path) -> None:
 
     async def scenario(engine: LoopEngine) -> None:
         puts = [
-            carry_out_on_loop(put_object(PutObject("nouns", "k")), engine, OWNER, arriving(bytes([n]) * MIB))
+            run_steps_async(put_object(PutObject("nouns", "k")), engine, OWNER, arriving(bytes([n]) * MIB))
             for n in range(8)
         ]
         answers = await asyncio.gather(*puts, return_exceptions=True)
@@ -124,7 +124,7 @@ def test_a_client_that_goes_away(tmp_path: Path) -> None:
 
     async def scenario(engine: LoopEngine) -> None:
         with pytest.raises(ConnectionResetError):
-            await carry_out_on_loop(put_blob(PutBlob()), engine, OWNER, arriving(bytes(2 * MIB), then=gone))
+            await run_steps_async(put_blob(PutBlob()), engine, OWNER, arriving(bytes(2 * MIB), then=gone))
         staged = asyncio.Event()
 
         async def stalls() -> bytes:
@@ -133,7 +133,7 @@ def test_a_client_that_goes_away(tmp_path: Path) -> None:
             staged.set()
             return bytes(MIB)
 
-        task = asyncio.ensure_future(carry_out_on_loop(put_blob(PutBlob()), engine, OWNER, stalls))
+        task = asyncio.ensure_future(run_steps_async(put_blob(PutBlob()), engine, OWNER, stalls))
         await staged.wait()
         while not await engine.submit(uploads):
             pass

@@ -146,7 +146,7 @@ def test_claims_that_share_a_transaction(scene: Scene) -> None:
     scene.put_all([scene.spec(f"m{n:05}", uses=["account", f"m{n:05}"]) for n in range(300)])
     scene.put("docs", uses=["docs"])
     asks = [(OWNER, Claim(queue=scene.queue, worker=f"w{n}")) for n in range(3)]
-    found = scene.store._door._engine.submit(claims, asks).result()
+    found = scene.store._transport._engine.submit(claims, asks).result()
     assert [one.task_id for one in found if isinstance(one, Lease)] == [scene.id("m00000"), scene.id("docs")]
     assert scene.held_back() == 299
 
@@ -164,7 +164,7 @@ def steps_of_a_cycle(path: Path, shape: Shape, number: int) -> int:
             steps[0] += 1
             return False
 
-        engine: Any = store._door._engine
+        engine: Any = store._transport._engine
         engine._writer.connection.set_progress_handler(count, 10)
         assert scene.claim() == []
         unblock()

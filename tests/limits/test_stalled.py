@@ -13,12 +13,12 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.alerts.detection import Known, detect
+from tessera.alerts.detection import DetectorState, detect
 from tessera.alerts.rules_file import Channel, Rule, Rules
 from tessera.cli.main import main
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.limits.stalled import STALLED_SECONDS
-from tessera.service.pages.trouble import Watch
+from tessera.service.pages.attention import AttentionCache
 from tessera.surface import SURFACE
 from tessera.testing import World
 from tessera.upkeep.doctor import contents
@@ -37,17 +37,17 @@ def on_the_overview(scene: Scene) -> list[str]:
 
     async def read(_request: object, what: Any, ask: object) -> Any:
         run = SURFACE[what].run() if isinstance(what, str) else what
-        return scene.store._door._engine.read(run, OWNER, ask)
+        return scene.store._transport._engine.read(run, OWNER, ask)
 
     actions: Any = SimpleNamespace(read=read, runtime=scene.world.runtime())
     request: Any = SimpleNamespace(caller=OWNER)
-    return [queue.name for queue in asyncio.run(Watch(actions).summary(request)).stalled_queues]
+    return [queue.name for queue in asyncio.run(AttentionCache(actions).summary(request)).stalled_queues]
 
 
 def is_stalled(scene: Scene) -> bool:
     """Return True if the queue is reported as stalled. Every report must agree."""
-    engine, queue = scene.store._door._engine, scene.queue
-    alerts = engine.read(detect, RULES, Known(place=0), True).changes
+    engine, queue = scene.store._transport._engine, scene.queue
+    alerts = engine.read(detect, RULES, DetectorState(place=0), True).changes
     reports = {
         "health": scene.store.health().queues[queue].stalled,
         "doctor": any(f"queue {queue} is stalled" in one.says for one in engine.read(contents)),
@@ -109,7 +109,7 @@ def test_a_pause_is_not_a_stall(alone: Scene, paused: dict[str, str]) -> None:
     alone.store.pause_starts("q", 600, **paused)
     alone.world.pass_seconds(599)
     assert not is_stalled(alone)
-    assert any("1 held back" in one.says for one in alone.store._door._engine.read(contents))
+    assert any("1 held back" in one.says for one in alone.store._transport._engine.read(contents))
     alone.world.pass_seconds(1)
     alone.store.reap()
     assert not is_stalled(alone)

@@ -23,7 +23,7 @@ FIRST_DATA_STATEMENT = "insert into lock_requests"
 
 def as_released(uses: list[str]) -> str:
     """Encode shared resources as a released version did, without marks for their parents."""
-    return json_text(sorted(f"+{name}" for name in resources.named(resources.kept(uses, []), "+")))
+    return json_text(sorted(f"+{name}" for name in resources.named(resources.encode(uses, []), "+")))
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
@@ -47,7 +47,7 @@ def test_stored_tasks_follow_the_new_rules(
         "update limit_states set inside = 0",
     ]
     for uses in (["src/api"], ODD):
-        old, new = as_released(uses), resources.kept(uses, [])
+        old, new = as_released(uses), resources.encode(uses, [])
         undo += [
             f"update {table} set uses = '{old}' where uses = '{new}'" for table in ("tasks", "task_groups")
         ]
@@ -57,7 +57,7 @@ def test_stored_tasks_follow_the_new_rules(
     connection.execute(";".join([*undo, text[text.index(FIRST_DATA_STATEMENT) :]]))
     stored = connection.execute("select uses from tasks where task_id = 'q-odd'").fetchall()
     connection.close()
-    assert stored == [(resources.kept(ODD, []),)]
+    assert stored == [(resources.encode(ODD, []),)]
 
     with tessera.open(url, runtime=world.runtime()) as scene.store:
         assert scene.store.verify().findings == []

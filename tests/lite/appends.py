@@ -6,12 +6,12 @@ import sys
 from functools import partial
 
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.lite.local_log import LocalLog
-from tessera.storage.operations import carry_out
+from tessera.storage.operations import run_steps
 from tessera.storage.sqlite.thread_engine import DirectEngine
 
 if __name__ == "__main__":
     engine = DirectEngine(sys.argv[1], real_runtime())
     for content in (b"1", b"2"):
-        carry_out(LocalLog().append("0.0.4711", content), engine, OWNER, partial(bytes))
+        run_steps(LocalLog().append("0.0.4711", content), engine, OWNER, partial(bytes))

@@ -14,11 +14,11 @@ from typing import Any
 import msgspec
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.library.json_to_python import with_values
 from tessera.testing import World
-from tests.lite.workshop import Steps, furnish, next_of, one_of, put
+from tests.lite.workspace_helpers import Steps, furnish, next_of, one_of, put
 
 LEASE = 3_600
 LATER = 61

@@ -17,7 +17,7 @@ from tessera.lite.hedera_network import Network as Nodes
 from tessera.storage.operations import Answer, Operation
 from tessera.testing import World
 from tests.lite.hedera_stand_in import ACCOUNT, Network
-from tests.lite.workshop import furnish
+from tests.lite.workspace_helpers import furnish
 
 
 def log_of(network: Network, world: World, **more: Any) -> HederaLog:
@@ -65,7 +65,7 @@ def store_on(
 ) -> Iterator[Tessera]:
     """A store with a role whose topic is on the network; at the end its counts must agree."""
     settings(network, folder, monkeypatch)
-    monkeypatch.setattr("tessera.lite.claim_next.CLAIM_RESTS_MAX", 5)  # looks at a mirror that is behind
+    monkeypatch.setattr("tessera.lite.claim_next.CLAIM_POLLS_MAX", 5)  # looks at a mirror that is behind
     with tessera.open(str(folder / "store.db"), runtime=world.runtime()) as store:
         furnish(store, topic_id=store.make_topic())
         yield store

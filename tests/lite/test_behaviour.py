@@ -10,7 +10,7 @@ from tessera.core.errors import NotFound
 from tessera.library import Tessera
 from tessera.lite.models import Claimed, Missed, NoTasks, Rejected
 from tessera.testing import World
-from tests.lite.workshop import (
+from tests.lite.workspace_helpers import (
     ROLE,
     Steps,
     agents_key,

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tessera.lite.message_chain import Break, Chain
 from tessera.lite.models import TopicMessage
 from tessera.lite.running_hash import nanoseconds, timestamp
-from tests.lite.ground import TOPIC, changed, rows
+from tests.lite.log_helpers import TOPIC, changed, rows
 
 Rows = list[TopicMessage]
 TOPIC_OF_NINE = rows([b"message %d" % n for n in range(9)])

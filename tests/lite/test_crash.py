@@ -17,11 +17,11 @@ import msgspec
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.library.json_to_python import with_values
 from tessera.testing import World, die_at
 from tests.lite.dying import day
-from tests.lite.workshop import assert_sound, claims
+from tests.lite.workspace_helpers import assert_sound, claims
 from tests.system.crash.points import SOURCE, named_in
 
 LONG = os.environ.get("TESSERA_LONG") == "1"

@@ -16,8 +16,8 @@ from tessera.lite.hedera_network import parse_network, read_key
 from tessera.lite.models import TopicMessage
 from tessera.lite.ordered_log import rows_through
 from tessera.testing import World
-from tests.lite.ground import chained, message
 from tests.lite.hedera_stand_in import ACCOUNT, Network
+from tests.lite.log_helpers import chained, message
 from tests.lite.on_network import done, log_of
 
 

@@ -14,8 +14,8 @@ from tessera.lite.hedera_network import Network as Nodes
 from tessera.lite.hedera_network import Outcome
 from tessera.lite.ordered_log import rows_through
 from tessera.testing import World
-from tests.lite.ground import message
 from tests.lite.hedera_stand_in import ACCOUNT, NODES, Network
+from tests.lite.log_helpers import message
 from tests.lite.on_network import done, log_of
 
 

@@ -15,7 +15,7 @@ from tessera.client import Client
 from tessera.library import Tessera
 from tests.lite.hedera_stand_in import Network
 from tests.lite.on_network import settings
-from tests.lite.workshop import ROLE, furnish, put
+from tests.lite.workspace_helpers import ROLE, furnish, put
 
 PATIENCE = 200  # looks at a claim whose proof is to be verified
 

@@ -13,10 +13,10 @@ import tessera
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.library import Tessera
 from tessera.testing import World
-from tests.lite.ground import message
 from tests.lite.hedera_stand_in import ACCOUNT, Network
+from tests.lite.log_helpers import message
 from tests.lite.on_network import store_on, topic_of
-from tests.lite.workshop import ROLE, claims, fresh, furnish, put, won
+from tests.lite.workspace_helpers import ROLE, claims, fresh, furnish, put, won
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import pytest
 from tessera.core.errors import TesseraError
 from tessera.library import Tessera
 from tessera.testing import World
-from tests.lite.workshop import (
+from tests.lite.workspace_helpers import (
     ROLE,
     SECRETS,
     Steps,

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.core.limits import CLAIM_REPLAY_SECONDS, CLAIM_RESTS_MAX
+from tessera.core.limits import CLAIM_POLLS_MAX, CLAIM_REPLAY_SECONDS
 from tessera.library import Tessera
+from tessera.lite.idempotency import Pending
 from tessera.lite.models import Claimed, NoTasks, Rejected
-from tessera.lite.repeated_requests import Pending
 from tessera.testing import World
-from tests.lite.workshop import (
+from tests.lite.workspace_helpers import (
     ROLE,
     Steps,
     agents_key,
@@ -164,7 +164,7 @@ def test_asking_in_vain(store: Tessera) -> None:
     Steps(store, next_of(key="once")).until("append_message").die()
     second = Steps(store, next_of(key="once"))
     assert second.finish() == Rejected("rate_limited", retryable=True, retry_after_seconds=1)
-    assert second.taken.count("PauseStep") == CLAIM_RESTS_MAX
+    assert second.taken.count("PauseStep") == CLAIM_POLLS_MAX
 
 
 def test_another_body_while_the_first_is_under_way(store: Tessera) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.library import Tessera
-from tests.lite.workshop import SECRETS, agents_key, fresh, furnish, put, won
+from tests.lite.workspace_helpers import SECRETS, agents_key, fresh, furnish, put, won
 
 WORDS = "polish seventeen brass lanterns"  # what the work is, in either form
 

@@ -16,16 +16,16 @@ import pytest
 
 from tessera.access.grants import OWNER
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.limits import ROWS_AT_HAND_MAX
+from tessera.core.limits import ROWS_PER_APPEND_MAX
 from tessera.lite.local_log import LocalLog
 from tessera.lite.ordered_log import rows_through
 from tessera.lite.running_hash import nanoseconds
 from tessera.storage import catalogue
-from tessera.storage.operations_on_loop import carry_out_on_loop
+from tessera.storage.operations_async import run_steps_async
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World, die_at
-from tests.lite.ground import NOON_US, TOPIC, chained, done, message
+from tests.lite.log_helpers import NOON_US, TOPIC, chained, done, message
 
 LOG = LocalLog()
 APPENDS = str(Path(__file__).parent / "appends.py")
@@ -122,7 +122,7 @@ def test_many_append_at_once(tmp_path: Path) -> None:
         loop_engine = LoopEngine(path, World().runtime(), asyncio.get_running_loop())
         try:
             for _ in range(20):
-                await carry_out_on_loop(LOG.append(TOPIC, b"loop"), loop_engine, OWNER, no_body)
+                await run_steps_async(LOG.append(TOPIC, b"loop"), loop_engine, OWNER, no_body)
         finally:
             loop_engine.close()
 
@@ -200,9 +200,9 @@ def test_pending_proofs_are_few(engine: DirectEngine, tmp_path: Path) -> None:
 
 def test_a_message_comes_with_its_contest(engine: DirectEngine) -> None:
     """`enter` returns every message since the contest began, however many, with its own message last."""
-    for number in range(ROWS_AT_HAND_MAX):
+    for number in range(ROWS_PER_APPEND_MAX):
         done(engine, LOG.append(TOPIC, b"%d" % number))
-    for after in (ROWS_AT_HAND_MAX, 200, 1, 0):
+    for after in (ROWS_PER_APPEND_MAX, 200, 1, 0):
         proof, rows = done(engine, LOG.enter(TOPIC, b"mine", after))
         assert rows is not None
         assert [row.sequence_number for row in rows] == list(range(after + 1, proof.sequence_number + 1))
@@ -216,9 +216,9 @@ def test_those_who_meet_are_put_in_order(tmp_path: Path) -> None:
     async def meet() -> list[Any]:
         engine = LoopEngine(str(tmp_path / "store.db"), World().runtime(), asyncio.get_running_loop())
         try:
-            await carry_out_on_loop(LOG.append(TOPIC, b"first"), engine, OWNER, no_body)
+            await run_steps_async(LOG.append(TOPIC, b"first"), engine, OWNER, no_body)
             enters = [LOG.enter((TOPIC, "0.0.8")[n % 2], b"%d" % n, 0) for n in range(8)]
-            return await asyncio.gather(*(carry_out_on_loop(one, engine, OWNER, no_body) for one in enters))
+            return await asyncio.gather(*(run_steps_async(one, engine, OWNER, no_body) for one in enters))
         finally:
             engine.close()
 

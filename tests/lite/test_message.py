@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INTEGER_MAX, TOPIC_MESSAGE_BYTES_MAX
 from tessera.lite.claim_message import Commitments, LiteClaim, decode, encode
-from tests.lite.ground import IDS, SECRET, claim, message
+from tests.lite.log_helpers import IDS, SECRET, claim, message
 
 FORBIDDEN = (
     "task_title", "task_brief", "brief_ref", "task_input", "plan_json", "workflow_name", "dependency_graph",

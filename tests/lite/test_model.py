@@ -13,7 +13,17 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from tessera.core.errors import TesseraError
 from tessera.lite.models import Claimed
 from tessera.testing import World, temporary_store
-from tests.lite.workshop import Steps, assert_sound, claims, file_of, fresh, furnish, next_of, one_of, put
+from tests.lite.workspace_helpers import (
+    Steps,
+    assert_sound,
+    claims,
+    file_of,
+    fresh,
+    furnish,
+    next_of,
+    one_of,
+    put,
+)
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 AGENTS = st.sampled_from(["agt_ann", "agt_bob", "agt_cem"])

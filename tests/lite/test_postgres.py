@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import tessera
 from tessera.lite.models import Claimed, Missed, NoTasks, Rejected
-from tests.lite.workshop import ROLE, agents_key, claims, fresh, furnish, put
+from tests.lite.workspace_helpers import ROLE, agents_key, claims, fresh, furnish, put
 
 TASKS, NODES, AGENTS = 24, 2, 3
 

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from tessera.library import Tessera
 from tessera.testing import temporary_store
-from tests.lite.workshop import file_of
+from tests.lite.workspace_helpers import file_of
 
 _numbers = count(1)
 

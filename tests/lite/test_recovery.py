@@ -9,13 +9,13 @@ import pytest
 
 from tessera.access.grants import OWNER
 from tessera.core.errors import Unauthorized, Unavailable
-from tessera.core.limits import ROWS_AT_HAND_MAX
+from tessera.core.limits import ROWS_PER_APPEND_MAX
 from tessera.library import Tessera
 from tessera.lite.local_log import LocalLog
 from tessera.lite.models import Claimed, NoTasks, Rejected
-from tessera.storage.operations import carry_out
+from tessera.storage.operations import run_steps
 from tessera.testing import World
-from tests.lite.workshop import (
+from tests.lite.workspace_helpers import (
     Steps,
     agents_key,
     assert_sound,
@@ -153,7 +153,7 @@ def test_what_happens_between_log_and_settle(
     furnish(store)
     task_id = put(store)
     key = store.issue_key(scopes=["agent:runtime"], workspace_id="ws_a").key
-    caller = store.as_key(key)._door._caller()
+    caller = store.as_key(key)._transport._caller()
     ann = Steps(store, next_of(), caller).until("settle_claim")
     happens(store)
 
@@ -202,9 +202,9 @@ def test_foreign_and_repeated_messages(store: Tessera, world: World) -> None:
     put(store)
     ann = Steps(store, next_of(key="once")).until("append_message")
     store_log, topic = LocalLog(), next(claims(store)).topic_id
-    engine, message = store._door._engine, next(_reserved(store)).encode()
+    engine, message = store._transport._engine, next(_reserved(store)).encode()
     for _ in range(2):
-        carry_out(store_log.append(topic, message), engine, OWNER)
+        run_steps(store_log.append(topic, message), engine, OWNER)
     ann.die()
     world.pass_seconds(LATER)
     assert recovered(store) == (1, 0, 0)
@@ -250,7 +250,7 @@ def test_a_log_that_cannot_be_read_now_has_the_message(store: Tessera) -> None:
     put(store)
     ann = Steps(store, next_of()).until("append_message")
     topic = store.workspace("ws_a").roles[0].topic_id
-    for number in range(ROWS_AT_HAND_MAX + 1):
+    for number in range(ROWS_PER_APPEND_MAX + 1):
         finish(store, LocalLog().append(topic, b"%d" % number))
     ann.until("read_topic")
     outcome = ann._outcome

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tessera.lite.models import TopicMessage
 from tessera.lite.running_hash import GENESIS, entity, nanoseconds, running_hash, timestamp
-from tests.lite.ground import PAYER, TOPIC, rows
+from tests.lite.log_helpers import PAYER, TOPIC, rows
 
 VECTORS = msgspec.json.decode((Path(__file__).parent / "vectors.json").read_bytes(), type=list[TopicMessage])
 

@@ -19,7 +19,7 @@ from tessera.lite.claim_message import decode
 from tessera.lite.message_chain import Chain
 from tessera.lite.models import ChunkInfo, TopicMessage
 from tessera.lite.winner import winners
-from tests.lite.ground import IDS, NOON_US, PAYER, SECRET, TOPIC, changed, message, rows
+from tests.lite.log_helpers import IDS, NOON_US, PAYER, SECRET, TOPIC, changed, message, rows
 
 HERE = Path(tessera.lite.__file__).parent / "verifiers"
 COMMANDS = {

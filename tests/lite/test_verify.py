@@ -10,7 +10,7 @@ from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unavailab
 from tessera.library import Tessera
 from tessera.lite.models import TopicVerified
 from tessera.testing import World
-from tests.lite.workshop import Steps, agents_key, claims, file_of, furnish, next_of, put, won
+from tests.lite.workspace_helpers import Steps, agents_key, claims, file_of, furnish, next_of, put, won
 
 
 @pytest.fixture

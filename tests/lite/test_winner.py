@@ -13,7 +13,7 @@ from tessera.lite.claim_message import Commitments
 from tessera.lite.models import ChunkInfo, TopicMessage
 from tessera.lite.running_hash import nanoseconds, timestamp
 from tessera.lite.winner import winner, winners
-from tests.lite.ground import IDS, NOON_US, PAYER, SECRET, changed, message, rows
+from tests.lite.log_helpers import IDS, NOON_US, PAYER, SECRET, changed, message, rows
 
 TASK = Commitments(SECRET).of("task", "t_1")
 TRUSTED = frozenset({PAYER})

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tessera import messages
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.core.runtime import real_runtime
 from tessera.messages import AgentId, Mail
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged
 from tests.messages.ground import ALICE, BOB, CAROL, Sent, snapshot

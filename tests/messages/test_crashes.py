@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 from tessera import messages
-from tessera.core.clock_and_chance import Runtime, real_runtime
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.states import PUBLICATION
-from tessera.messages import Mail, folders
+from tessera.messages import Mail, directories
 from tessera.messages.address_book import owner_tag
 from tessera.messages.json_rows import Partial, Since, Unavailable
 from tessera.testing import DEATH, World
@@ -169,7 +169,7 @@ def test_recovery_and_archiving_at_once(
     (name,) = bob.inbox()
     racing = ArchivingMeanwhile(lambda: bob.box("inbox", name).rename(bob.box("archive", name)))
     with monkeypatch.context() as patch:
-        patch.setattr(folders, "os", racing)
+        patch.setattr(directories, "os", racing)
         with messages.open(mail.catalog.path) as later:
             assert later.send(ALICE, BOB, "hello", idempotency_key="k") == name
 

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from tessera import messages
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
-from tessera.messages import Mail, folders
+from tessera.core.runtime import real_runtime
+from tessera.messages import Mail, directories
 from tessera.messages.json_rows import Since
 from tessera.testing import World
 from tests.messages.ground import ALICE, BOB, Sent
@@ -170,7 +170,7 @@ def test_a_writer_that_comes_while_nobody_holds_the_lock(
         with messages.open(catalog) as writer:
             writer.send(ALICE, BOB, "two")
 
-    monkeypatch.setattr(folders, "os", Meanwhile(second))
+    monkeypatch.setattr(directories, "os", Meanwhile(second))
     with messages.open(catalog) as reader:
         answer = reader.sent(ALICE)
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tessera import messages
-from tessera.messages import Mail, folders
+from tessera.messages import Mail, directories
 from tessera.messages.json_rows import Since
 from tessera.testing import World
 from tests.messages.ground import ALICE, BOB, Sent, canonical, sha
@@ -26,7 +26,7 @@ CUTS = 1_000 if LONG else 60
 @pytest.fixture(autouse=True)
 def _no_real_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
     """The power is cut in the story alone: nothing here waits for the real disk."""
-    monkeypatch.setattr(folders, "os", Noted())
+    monkeypatch.setattr(directories, "os", Noted())
 
 
 def story(mail: Mail, world: World, noted: Noted) -> None:
@@ -54,7 +54,7 @@ def test_cut_anywhere(
     shutil.copytree(catalog, before)
     noted = Noted()
     with monkeypatch.context() as patch:
-        patch.setattr(folders, "os", noted)
+        patch.setattr(directories, "os", noted)
         with messages.open(catalog, runtime=world.runtime()) as observed:
             story(observed, world, noted)
     chance = random.Random(7)
@@ -115,7 +115,7 @@ def test_cut_after_a_death_at_the_head(
 def notes_of(noted: Noted, catalog: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What a keyed send does to the disk, up to its end or its death."""
     with monkeypatch.context() as patch, suppress(Death):
-        patch.setattr(folders, "os", noted)
+        patch.setattr(directories, "os", noted)
         with messages.open(catalog) as observed:
             noted.notes.append(("answer", observed.send(ALICE, BOB, "hello", idempotency_key="k")))
 
@@ -127,7 +127,7 @@ def test_cut_while_a_catalog_begins(world: World, tmp_path: Path, monkeypatch: p
     before.mkdir()
     noted = Noted()
     with monkeypatch.context() as patch:
-        patch.setattr(folders, "os", noted)
+        patch.setattr(directories, "os", noted)
         with messages.open(live / "state" / "catalog", runtime=world.runtime()) as mail:
             for address in (ALICE, BOB):
                 noted.notes.append(("answer", mail.add_agent(address).agent.known_id))
@@ -192,7 +192,7 @@ def test_the_order_of_what_is_made_durable(
     mail.send(ALICE, BOB, "the first makes the folders")
     noted = Noted()
     with monkeypatch.context() as patch:
-        patch.setattr(folders, "os", noted)
+        patch.setattr(directories, "os", noted)
         with messages.open(catalog) as observed:
             filename = observed.send(ALICE, BOB, "hello", idempotency_key="k")
     prefix = f"{catalog}/agents/h/"

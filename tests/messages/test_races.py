@@ -31,19 +31,19 @@ with messages.open(catalog) as mail:
 def crowd(catalog: Path, senders: Sequence[str]) -> list[subprocess.Popen[str]]:
     """A process for each sender, all let go at once."""
     command = [sys.executable, "-c", SENDER, str(catalog)]
-    return let_go([start([*command, sender, str(SENDS)]) for sender in senders])
+    return stop_watching([start([*command, sender, str(SENDS)]) for sender in senders])
 
 
 def begun(command: Sequence[str], times: int) -> list[subprocess.Popen[str]]:
     """So many processes of one command, all let go at once."""
-    return let_go([start(command) for _ in range(times)])
+    return stop_watching([start(command) for _ in range(times)])
 
 
 def start(command: Sequence[str]) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
 
-def let_go(processes: list[subprocess.Popen[str]]) -> list[subprocess.Popen[str]]:
+def stop_watching(processes: list[subprocess.Popen[str]]) -> list[subprocess.Popen[str]]:
     for process in processes:
         assert process.stdin is not None
         process.stdin.close()

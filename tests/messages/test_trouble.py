@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tessera import messages
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
-from tessera.messages import Mail, folders
+from tessera.core.runtime import real_runtime
+from tessera.messages import Mail, directories
 from tests.messages.ground import ALICE, BOB, Sent
 from tests.messages.noted import Failing
 
@@ -28,7 +28,7 @@ def in_trouble(
     patch: pytest.MonkeyPatch, failing: Failing, catalog: Path, body: str, key: str | None
 ) -> str | None:
     """Send on a disk in trouble; None if the send said that it may not have worked."""
-    patch.setattr(folders, "os", failing)
+    patch.setattr(directories, "os", failing)
     with messages.open(catalog, runtime=real_runtime()) as hurt:
         try:
             return hurt.send(ALICE, BOB, body, idempotency_key=key)
@@ -82,4 +82,4 @@ def test_what_could_not_be_removed_is_swept(
             failing = Failing(nth, errno.EROFS, lasting=True, spared=("fsync",))
             in_trouble(patch, failing, catalog, "hello", None)
         mail.send(ALICE, BOB, "hello")
-        assert [path.name for path in catalog.rglob(f"{folders.TEMP_PREFIX}*")] == []
+        assert [path.name for path in catalog.rglob(f"{directories.TEMP_PREFIX}*")] == []

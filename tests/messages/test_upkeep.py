@@ -10,7 +10,7 @@ import pytest
 
 from tessera import messages
 from tessera.core.errors import InvalidState, NotFound
-from tessera.messages import Mail, folders
+from tessera.messages import Mail, directories
 from tessera.messages.errors import PendingStuck
 from tessera.messages.json_rows import Partial, Since
 from tessera.testing import World
@@ -88,7 +88,7 @@ def test_a_death_while_abandoning(
         interrupted(mail, world, "message.active")
         noted = Noted(nth)
         with monkeypatch.context() as patch, suppress(Death):
-            patch.setattr(folders, "os", noted)
+            patch.setattr(directories, "os", noted)
             with messages.open(mail.catalog.path) as dying:
                 dying.abandon(ALICE)
         if isinstance(mail.sent(ALICE).coverage, Partial):

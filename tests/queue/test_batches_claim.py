@@ -122,7 +122,7 @@ def test_two_queues_are_emptied_together(store: Tessera, limit: int) -> None:
 def test_queues_are_named_one_way(harness: StoreHarness, store: Tessera) -> None:
     """Exactly one of `queue` and `queues` is required, within size limits. Duplicates count once."""
     fill(store, 3)
-    call = store._door.call
+    call = store._transport.call
     for names in (b"", b'"queue":"q","queues":["q"],', b'"queues":[],', b'"queue":null,', b'"queues":"q",'):
         for verb in ("claim", "claim_batch"):
             refused(harness, "invalid_request", call, verb, b"{" + names + b'"worker":"w"}')

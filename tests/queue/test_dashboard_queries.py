@@ -20,7 +20,7 @@ VERBS = ()
 
 def query(harness: StoreHarness, verb: Any, ask: Any, caller: Caller = OWNER) -> Any:
     """Run a dashboard query."""
-    return harness.store._door._engine.read(Guarded(verb, None), caller, ask)
+    return harness.store._transport._engine.read(Guarded(verb, None), caller, ask)
 
 
 def park(harness: StoreHarness, **more: Any) -> str:
@@ -70,7 +70,7 @@ def paged_events(harness: StoreHarness, task_id: str) -> tuple[list[int], int]:
     seqs: list[int] = []
     since, stretches = None, 0
     while True:
-        story = query(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id, since))
+        story = query(harness, dashboard_queries.story, dashboard_queries.TaskPageRequest(task_id, since))
         seqs += [one.seq for one in story.events]
         stretches += 1
         if (since := story.next) is None:
@@ -86,7 +86,7 @@ def test_events_continue_after_a_restore(harness: StoreHarness) -> None:
     harness.reopened()
     harness.store.claim("q", "w")
 
-    story = query(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id, None))
+    story = query(harness, dashboard_queries.story, dashboard_queries.TaskPageRequest(task_id, None))
 
     assert [one.type for one in story.events].count("claimed") == 2
     assert story.next is None
@@ -118,10 +118,10 @@ def test_a_family_has_its_bounds(harness: StoreHarness, monkeypatch: pytest.Monk
     task_id = harness.store.enqueue(queue="q", kind="k", brief={})
     lease = harness.store.claim("q", worker="w")
     harness.store.split(task_id, lease.fencing_token, [{"brief": {}}] * 3)
-    whole = query(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id)).family
+    whole = query(harness, dashboard_queries.story, dashboard_queries.TaskPageRequest(task_id)).family
     for _ in range(4):
         harness.store.enqueue(queue="q", kind="k", brief={}, depends_on=[task_id])
-    cut = query(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id)).family
+    cut = query(harness, dashboard_queries.story, dashboard_queries.TaskPageRequest(task_id)).family
 
     assert (len(whole.relatives), whole.whole) == (3, True)
     assert (len(cut.relatives), cut.whole) == (6, False)

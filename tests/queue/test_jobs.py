@@ -220,7 +220,7 @@ def test_what_a_job_may_have_cost(harness: StoreHarness, store: Tessera, cost: s
     store.register_job(leased(store), 1, "job", "muse")
     ask = f'{{"job_id":"job","cost_usd":{cost}}}'.encode()
 
-    refused(harness, "invalid_request", store._door.call, "update_job", ask)
+    refused(harness, "invalid_request", store._transport.call, "update_job", ask)
     refused(harness, "invalid_request", store.update_job, "job", cost_usd=float("inf"))
     assert store.update_job("job", cost_usd=0).cost_usd == 0
 

@@ -29,4 +29,4 @@ def test_how_long_a_request_waits() -> None:
 )
 def test_what_was_waited_for(answer: object, enough: bool) -> None:
     """An empty claim or feed page continues the wait, and any other response ends it."""
-    assert waitable.is_enough(answer) is enough
+    assert waitable.ends_wait(answer) is enough

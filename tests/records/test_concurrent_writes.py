@@ -80,7 +80,7 @@ def test_callers_of_one_turn(harness: StoreHarness) -> None:
     """Concurrent writes behave as if serial: the first for each key wins and the others see its version."""
     run, ask = SURFACE["put_record"].run(), SURFACE["put_record"].ask
     batch = SURFACE["put_records"].ask
-    engine = harness.store._door._engine
+    engine = harness.store._transport._engine
     documents = [b'{"store": "s", "key": "k%d", "value": %d}' % (n % 3, n) for n in range(9)]
     jobs = [Job(run, (OWNER, decode(document, ask))) for document in documents]
     losing = (
@@ -106,7 +106,7 @@ def test_a_batch_that_lost_leaves_its_keys(harness: StoreHarness) -> None:
         [write("s", "new", "late"), write("s", "other", "late")],
     ]
     jobs = [Job(run, (OWNER, decode(encode({"writes": batch}), ask))) for batch in batches]
-    writer = harness.store._door._engine._writer
+    writer = harness.store._transport._engine._writer
     writer.begin()
     writer.attempt(jobs)
     writer.commit()

@@ -137,13 +137,13 @@ def test_waiting_for_an_item(harness: StoreHarness) -> None:
     assert harness.world.elapsed_us == 5 * SECOND_US
 
     keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
-    sleep = harness.store._door._runtime.sleep
+    sleep = harness.store._transport._runtime.sleep
 
     def revokes(seconds: float) -> None:
         sleep(seconds)
         harness.store.revoke_key(key_id)
 
-    keyed._door._runtime = replace(keyed._door._runtime, sleep=revokes)
+    keyed._transport._runtime = replace(keyed._transport._runtime, sleep=revokes)
     with pytest.raises(Unauthorized):
         keyed.poll_feed("f", 1, wait_seconds=5)
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from heapq import heappop, heappush
 
 from tessera.service.admission_limit import AdmissionLimit
-from tessera.service.fair_turns import FairQueue
+from tessera.service.fair_queue import FairQueue
 from tessera.storage.engine_metrics import EngineMetrics
 
 HTTP_US = 200  # to read a request, and as much to send its answer

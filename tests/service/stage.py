@@ -9,9 +9,9 @@ from typing import Any
 from urllib.parse import urlencode
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.surface import SURFACE, Row
-from tests.alerts.rules import look_once
+from tests.alerts.rules import poll_once
 from tests.service.running import Reply, Running
 
 ROWS = {name: row for name, row in SURFACE.items() if row.path is not None}
@@ -75,7 +75,7 @@ class Stage:
         """Create an alert for an open question."""
         self.parked()
         with tessera.open(str(self.service.store)) as store:
-            return look_once(store, real_runtime())[-1].alert_id
+            return poll_once(store, real_runtime())[-1].alert_id
 
     def schedule(self) -> dict[str, Any]:
         """Return the definition of a schedule."""

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tessera.core.limits import CLAIMS_AT_ONCE, CLAIMS_AT_ONCE_MAX, CLAIMS_AT_ONCE_MIN
+from tessera.core.limits import CONCURRENT_CLAIMS, CONCURRENT_CLAIMS_MAX, CONCURRENT_CLAIMS_MIN
 from tessera.service.admission_limit import AdmissionLimit
 from tests.service.crowded_engine import SECOND, Engine, Seen
 
@@ -105,15 +105,15 @@ def test_it_is_fair(many: int, few: int) -> None:
 def test_it_costs_nothing_when_idle() -> None:
     """A few connections never queue, and the limit resets after one idle second."""
     engine = Engine(disk(20 * MS))
-    engine.claimers("k", CLAIMS_AT_ONCE_MIN, until_us=3 * SECOND)
+    engine.claimers("k", CONCURRENT_CLAIMS_MIN, until_us=3 * SECOND)
     seen = engine.run(4 * SECOND)
     assert max(seen.waits_us) <= 2 * MS  # for the core, not for a turn
 
     engine.claimers("k", 500, from_us=4 * SECOND, until_us=7 * SECOND)
     engine.run(9 * SECOND)
     last = seen.limits[-1][0]
-    assert engine.admission.limit(last + SECOND // 2) > CLAIMS_AT_ONCE
-    assert engine.admission.limit(last + 2 * SECOND) == CLAIMS_AT_ONCE
+    assert engine.admission.limit(last + SECOND // 2) > CONCURRENT_CLAIMS
+    assert engine.admission.limit(last + 2 * SECOND) == CONCURRENT_CLAIMS
     assert engine.admission.took_us == 0
 
 
@@ -126,8 +126,8 @@ def test_the_limit_stays_within_its_bounds() -> None:
         slow.record(now, 50_000, 1_000, True)
         quick.record(now, 1_000, 1_000, True)
 
-    assert slow.limit(now) == CLAIMS_AT_ONCE_MIN
-    assert quick.limit(now) == CLAIMS_AT_ONCE_MAX
+    assert slow.limit(now) == CONCURRENT_CLAIMS_MIN
+    assert quick.limit(now) == CONCURRENT_CLAIMS_MAX
 
 
 @pytest.mark.parametrize(("sync_us", "crowded"), [(0, True), (1_000, False)])
@@ -137,7 +137,7 @@ def test_nothing_is_learned_of_a_limit_that_holds_nobody_back(sync_us: int, crow
     for now in range(0, 5 * SECOND, MS):
         admission.record(now, 50_000, sync_us, crowded)
 
-    assert admission.limit(5 * SECOND) == CLAIMS_AT_ONCE
+    assert admission.limit(5 * SECOND) == CONCURRENT_CLAIMS
 
 
 def test_when_to_come_back() -> None:

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import RateLimited, Unavailable
-from tessera.core.limits import CLAIMS_AT_ONCE
+from tessera.core.limits import CONCURRENT_CLAIMS
+from tessera.core.runtime import real_runtime
 from tessera.service.admission import FULL, LATE, AdmissionQueue
 from tessera.storage.engine_metrics import EngineMetrics
 
@@ -28,7 +28,7 @@ def play(scene: Callable[[AdmissionQueue], Awaitable[Any]], *, pending: int = 10
 
 async def filled(gate: AdmissionQueue) -> list[Any]:
     """Acquire permits up to the concurrency limit."""
-    return [await gate.acquire("k", 1) for _ in range(CLAIMS_AT_ONCE)]
+    return [await gate.acquire("k", 1) for _ in range(CONCURRENT_CLAIMS)]
 
 
 async def in_line(gate: AdmissionQueue, key: str, claims: int = 1) -> asyncio.Task[Any]:
@@ -46,7 +46,7 @@ def test_keys_take_turns() -> None:
         order: list[str] = []
         for key in ["many"] * 10 + ["few"] * 2:
             (await in_line(gate, key)).add_done_callback(lambda _, key=key: order.append(key))
-        assert (gate.running, gate.queued) == (CLAIMS_AT_ONCE, 12)
+        assert (gate.running, gate.queued) == (CONCURRENT_CLAIMS, 12)
         for turn in inside[:6]:
             gate.release(turn, leased=True)
             await asyncio.sleep(0.001)
@@ -87,7 +87,7 @@ def test_nobody_waits_past_the_deadline() -> None:
         after = await in_line(gate, "k")
         gate.release(inside[0], leased=True)
         await after
-        assert gate.running == CLAIMS_AT_ONCE
+        assert gate.running == CONCURRENT_CLAIMS
 
     play(scene, seconds=0.05)
 
@@ -103,7 +103,7 @@ def test_who_hangs_up_in_line_leaves_no_gap() -> None:
         gate.release(inside[0], leased=True)
         let_in.cancel()  # the place is its own already
         await last
-        assert (gate.running, gate.queued) == (CLAIMS_AT_ONCE, 0)
+        assert (gate.running, gate.queued) == (CONCURRENT_CLAIMS, 0)
 
     play(scene)
 
@@ -118,7 +118,7 @@ def test_who_hangs_up_while_let_in_leaves_no_gap() -> None:
         gate.release(inside[0], leased=True)
         await second
         await asyncio.gather(first, return_exceptions=True)
-        assert (gate.running, gate.queued) == (CLAIMS_AT_ONCE, 0)
+        assert (gate.running, gate.queued) == (CONCURRENT_CLAIMS, 0)
 
     play(scene)
 

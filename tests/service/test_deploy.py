@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 import pytest
 import yaml
 
-from tessera.core.limits import PATIENCE_SECONDS_MAX, STOP_SECONDS_MAX
+from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, STOP_SECONDS_MAX
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 
@@ -64,7 +64,7 @@ def test_the_unit_of_the_service_starts_it_again(tmp_path: Path) -> None:
     assert (tmp_path / "tessera" / "tessera.db").exists()
     assert service["Restart"] == "on-failure"
     assert int(service["RestartSec"]) * 5 > 10  # systemd gives up after five starts in ten seconds
-    assert int(service["TimeoutStopSec"]) > STOP_SECONDS_MAX + PATIENCE_SECONDS_MAX
+    assert int(service["TimeoutStopSec"]) > STOP_SECONDS_MAX + DATABASE_WAIT_SECONDS_MAX
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.service.fair_turns import FairQueue
+from tessera.service.fair_queue import FairQueue
 
 
 def emptied(turns: FairQueue[str]) -> list[str]:

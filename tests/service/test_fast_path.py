@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.core.settings import Settings
 from tessera.queue.models import Submit
 from tessera.service.cors import Cors

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.core.limits import WRONG_KEYS_AT_ONCE, WRONG_KEYS_SECONDS
+from tessera.core.limits import WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
 from tests.service.running import Aside, Running, reply_on, serving
 
 
@@ -21,9 +21,9 @@ def wrong(number: int) -> str:
 
 def test_wrong_keys_are_throttled_by_address(own: Running) -> None:
     """Many invalid keys from one address give 429, while valid keys from that address still work."""
-    codes = [own.get("/v1/queues", key=wrong(number)).code for number in range(WRONG_KEYS_AT_ONCE + 5)]
+    codes = [own.get("/v1/queues", key=wrong(number)).code for number in range(WRONG_KEYS_BURST + 5)]
 
-    assert codes[:WRONG_KEYS_AT_ONCE] == ["unauthorized"] * WRONG_KEYS_AT_ONCE
+    assert codes[:WRONG_KEYS_BURST] == ["unauthorized"] * WRONG_KEYS_BURST
     assert codes[-1] == "rate_limited"
     refused = own.get("/v1/queues", key=wrong(9_999))
     assert (refused.status, refused.json["definite"]) == (429, True)
@@ -36,7 +36,7 @@ def test_wrong_keys_are_throttled_by_their_beginning(tmp_path: Path) -> None:
     """Behind an edge proxy, throttling is per forwarded address and per key prefix."""
     with serving(tmp_path, TESSERA_EDGE_SECRET="an edge secret") as own:
         edge = {"x-edge-auth": "an edge secret"}
-        for number in range(WRONG_KEYS_AT_ONCE + 2):
+        for number in range(WRONG_KEYS_BURST + 2):
             from_there = {**edge, "x-forwarded-for": f"10.0.0.{number}"}
             last = own.get("/v1/queues", key=f"tessera_guess123-{number}", headers=from_there)
         elsewhere = own.get("/v1/queues", key=wrong(1), headers={**edge, "x-forwarded-for": "10.9.9.9"})

@@ -11,7 +11,7 @@ import tessera
 from tessera.client import Client
 from tessera.lite.models import Claimed
 from tessera.testing import World
-from tests.lite.workshop import SECRETS, Steps, furnish, next_of, put
+from tests.lite.workspace_helpers import SECRETS, Steps, furnish, next_of, put
 from tests.service import tools
 from tests.service.pages.browsing import Visitor
 from tests.service.running import Reply, Running, serving

@@ -20,10 +20,10 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import tessera
 from tessera import testing
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
 from tessera.upkeep.models import Diagnosis, FileFigures, LateQueue, TimeFigures
-from tests.lite.workshop import furnish
+from tests.lite.workspace_helpers import furnish
 from tests.service.running import Running, reply_on, serving
 
 Figures = dict[tuple[str, frozenset[tuple[str, str]]], float]

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tessera.core.limits import CLAIMS_AT_ONCE
+from tessera.core.limits import CONCURRENT_CLAIMS
 from tests.service.running import Running, serving
 
 SYNC_MS = 200
@@ -118,7 +118,7 @@ def test_heartbeats_and_submits_do_not_wait_behind_claims(tmp_path: Path) -> Non
         after = asyncio.run(protected(service, held, 2.5))
 
         assert taken[len(taken) // 2] <= 3 * idle[len(idle) // 2]
-        assert told.statuses[200] > 4 * CLAIMS_AT_ONCE  # how many more is for the machine to say
+        assert told.statuses[200] > 4 * CONCURRENT_CLAIMS  # how many more is for the machine to say
         assert set(told.statuses) <= {200, 429}
         assert all(1 <= int(seconds) <= 30 for seconds in told.come_back)
         assert told.slowest < DEADLINE_SECONDS + 3 * SYNC_MS / 1_000 + 1

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import tessera
 from conformance.backends.served import Clock
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 
 HOUR = 3_600
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.core.limits import CLAIMS_AT_ONCE
+from tessera.core.limits import CONCURRENT_CLAIMS
 from tests.service.running import Aside, Running, serving
 
 
@@ -201,7 +201,7 @@ def test_a_claims_turn_has_a_deadline(tmp_path: Path) -> None:
         own.get("/v1/queues")
         other = sqlite3.connect(own.store, isolation_level=None)
         other.execute("begin immediate")
-        asides = [Aside(own.claim, "q") for _ in range(CLAIMS_AT_ONCE)]
+        asides = [Aside(own.claim, "q") for _ in range(CONCURRENT_CLAIMS)]
         time.sleep(0.5)
         refused = own.claim("q")
         other.execute("rollback")

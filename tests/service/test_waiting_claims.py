@@ -8,10 +8,10 @@ from typing import Any
 from tessera.access.grants import OWNER, Caller
 from tessera.queue.models import Claim, Empty
 from tessera.service.waiting_claims import WaitingClaims
-from tessera.storage.port import News
+from tessera.storage.port import CommitSummary
 
 ASK = Claim(worker="w", queue="q", wait_seconds=20)
-NEWS = News(ready=frozenset({"q"}))
+NEWS = CommitSummary(ready=frozenset({"q"}))
 
 
 def test_news_that_meets_a_try_under_way_is_not_lost() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.models import Raw
 from tessera.queue import queries
 from tessera.queue.define_queue import define_queue

@@ -12,7 +12,7 @@ import tessera
 from tessera.core.limits import NOUNS_PER_CATCH_UP
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
-from tests.lite.workshop import furnish, put, won
+from tests.lite.workspace_helpers import furnish, put, won
 
 MIGRATION = next(text for _, name, text in migrate.migrations() if name == "recall")
 NEW = ("nouns", "reflexes", "nouns_words", "reflexes_words", "reflexes_parts")

@@ -15,7 +15,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.queue import queries
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts

@@ -26,7 +26,7 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Any:
 def steps(store: tessera.Tessera, query: Callable[[], Any]) -> int:
     """Return the number of SQLite VM steps that a query takes."""
     query()  # opens a reader
-    (reader,) = store._door._engine._readers._idle
+    (reader,) = store._transport._engine._readers._idle
     counted = [0]
 
     def count() -> bool:

@@ -15,7 +15,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import Unavailable
-from tessera.core.limits import DISK_LOOK_SECONDS
+from tessera.core.limits import DISK_CHECK_SECONDS
 from tessera.testing import World
 from tests.support.rights import WITHOUT_ROOTS_RIGHT
 
@@ -32,7 +32,7 @@ def test_a_full_disk_is_reported(tmp_path: Path, world: World, caplog: pytest.Lo
     """A full disk gives `unavailable` and one log line. The store works again once there is space."""
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")
-        connection = store._door._engine._writer.connection
+        connection = store._transport._engine._writer.connection
         pages = connection.execute("pragma page_count").get
         connection.execute(f"pragma max_page_count = {pages}")
         with pytest.raises(Unavailable, match="disk is full"):
@@ -166,13 +166,13 @@ def test_a_disk_that_has_become_read_only(path: str, monkeypatch: pytest.MonkeyP
         store.tasks()
         with monkeypatch.context() as broken:
             broken.setattr(os, "pwrite", pwrite)
-            time.sleep(2 * DISK_LOOK_SECONDS)
+            time.sleep(2 * DISK_CHECK_SECONDS)
             with pytest.raises(Unavailable, match="disk has become read-only") as raised:
                 store.enqueue(queue="q", kind="k", brief={})
             assert raised.value.definite
             assert len(store.tasks().tasks) == 1
             assert not store.health().db_ok
-        time.sleep(2 * DISK_LOOK_SECONDS)
+        time.sleep(2 * DISK_CHECK_SECONDS)
         store.enqueue(queue="q", kind="k", brief={})
         assert store.health().db_ok
 

@@ -8,8 +8,8 @@ import threading
 import pytest
 
 import tessera
-from tessera.app import DirectDoor
-from tessera.core.clock_and_chance import Runtime, real_runtime
+from tessera.app import LocalTransport
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.thread_engine import DirectEngine
@@ -22,7 +22,7 @@ BARRED = "Unavailable: this process was forked from one that had the store open 
 def test_a_child_of_a_service(path: str) -> None:
     """After a fork from an event-loop engine, the child can neither use nor reopen the file, by any name."""
     engine = LoopThread(path, real_runtime())
-    loop_store = Tessera(DirectDoor(engine, real_runtime()))
+    loop_store = Tessera(LocalTransport(engine, real_runtime()))
     put(loop_store), loop_store.counts()
     alias = f"{path}-alias"
     os.symlink(path, alias)

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
+from tessera.core.runtime import real_runtime
 from tessera.models import Raw
 from tessera.queue import queries
 from tessera.queue.define_queue import define_queue

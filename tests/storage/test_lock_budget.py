@@ -14,16 +14,16 @@ import pytest
 
 import tessera
 from benchmarks.schedules import define_copies
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidState, Unavailable
-from tessera.core.limits import LOST_RACES_MAX, SETTLES_PER_TURN_MAX
+from tessera.core.limits import LOST_RACES_MAX, OVERDUE_ROUNDS_MAX
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.storage.port import Engine, LostRace, Overdue, Transaction
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World, temporary_store
 from tests.alerts.receiver import Receiver
 from tests.alerts.rules import written
-from tests.lite.workshop import furnish, put
+from tests.lite.workspace_helpers import furnish, put
 from tests.service.running import serving
 
 
@@ -89,20 +89,20 @@ def test_a_decision_based_on_unlocked_rows_is_discarded(
 
 def test_only_consecutive_lost_races_count(any_engine: Engine) -> None:
     """An operation of many transactions finishes although each of them loses a race first."""
-    goal = SETTLES_PER_TURN_MAX * LOST_RACES_MAX * 2
+    goal = OVERDUE_ROUNDS_MAX * LOST_RACES_MAX * 2
     lost: set[int] = set()
 
     def settle(tx: Transaction, runtime: Runtime) -> int:
-        if tx.settled % SETTLES_PER_TURN_MAX == 5 and tx.settled not in lost:
-            lost.add(tx.settled)
+        if tx.overdue_processed % OVERDUE_ROUNDS_MAX == 5 and tx.overdue_processed not in lost:
+            lost.add(tx.overdue_processed)
             raise LostRace("contention")
-        tx.write("set_meta", name="reaper_last_run", value=tx.settled + 1)
+        tx.write("set_meta", name="reaper_last_run", value=tx.overdue_processed + 1)
         return 1
 
     def drain(tx: Transaction, runtime: Runtime) -> Any:
-        if tx.settled < goal:
+        if tx.overdue_processed < goal:
             raise Overdue(settle)
-        return tx.settled
+        return tx.overdue_processed
 
     def never_wins(tx: Transaction, runtime: Runtime) -> None:
         raise LostRace("contention")
@@ -169,13 +169,13 @@ def test_sqlite_does_not_mistake_search_index_writes_for_a_lost_race() -> None:
 
 def test_skipped_queues_are_remembered_across_turns(any_engine: Engine) -> None:
     """An operation finishes although more queues must be skipped than one turn can visit."""
-    queues = range(1, 3 * SETTLES_PER_TURN_MAX)
+    queues = range(1, 3 * OVERDUE_ROUNDS_MAX)
     visited: list[int] = []
 
     def skip(queue: int, tx: Transaction, runtime: Runtime) -> int:
         assert queue not in visited
         visited.append(queue)
-        tx.pass_over(queue)
+        tx.skip_overdue(queue)
         return 0
 
     def visit_all(tx: Transaction, runtime: Runtime) -> None:

@@ -14,16 +14,16 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import CLAIMS_PER_TURN_MAX
+from tessera.core.runtime import real_runtime
 from tessera.models import Raw
 from tessera.queue import queries
 from tessera.queue.define_queue import define_queue
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
 from tessera.schedules.claim import claim
-from tessera.storage.port import News
+from tessera.storage.port import CommitSummary
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import GATHER_VERBS_MAX, SPLIT_VERBS_MIN, LoopEngine
 from tessera.surface import SURFACE
@@ -130,7 +130,7 @@ def test_a_failed_sync_ends_the_process(tmp_path: Path) -> None:
 import asyncio, tessera
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import SPLIT_VERBS_MIN, LoopEngine
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.models import DefineQueue
 from tessera.access.grants import OWNER
 from tessera.queue.define_queue import define_queue
@@ -162,7 +162,7 @@ def test_a_store_that_is_taken_away_ends_the_process(tmp_path: Path, end: str, h
     code = f"""
 import asyncio, os
 from tessera.storage.sqlite.loop_engine import LoopEngine
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 async def main():
     folder = {str(tmp_path / "folder")!r}
     os.mkdir(folder)
@@ -215,7 +215,7 @@ def test_notifications_survive_a_failure_in_the_batch(tmp_path: Path, world: Wor
         raise ZeroDivisionError
 
     async def scenario(engine: LoopEngine) -> None:
-        seen: list[News] = []
+        seen: list[CommitSummary] = []
         engine.watch(seen.append)
         outcomes = await asyncio.gather(
             engine.submit(enqueue, OWNER, SPEC), engine.submit(broken), return_exceptions=True

@@ -71,7 +71,7 @@ def test_two_processes_never_write_at_once(path: str, meddle: Callable[[str], No
         return other.poll() is None
 
     with tessera.open(path) as store, subprocess.Popen(program, stdout=subprocess.PIPE) as other:
-        assert store._door._engine.submit(slowly).result()
+        assert store._transport._engine.submit(slowly).result()
         assert other.wait(60) == 0
         assert store.counts(recount=True).queues["q"].ready == 2
         assert store.verify().ok
@@ -91,7 +91,7 @@ def test_a_query_with_an_overwritten_snapshot_is_retried(path: str) -> None:
 
     with tessera.open(path) as store:
         store.enqueue(queue="q", kind="k", brief={})
-        assert store._door._engine.read(read_late) == 2
+        assert store._transport._engine.read(read_late) == 2
 
 
 @pytest.mark.parametrize(

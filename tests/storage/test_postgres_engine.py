@@ -10,11 +10,11 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.limits import NEWS_BYTES_MAX, SECOND_US
+from tessera.core.limits import NOTIFY_BYTES_MAX, SECOND_US
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.storage.jobs import Job
-from tessera.storage.port import LostRace, News, Transaction
+from tessera.storage.port import CommitSummary, LostRace, Transaction
 from tessera.storage.postgres.commit_status import committed
 from tessera.storage.postgres.connection import ENGINE, Dsn
 from tessera.storage.postgres.database import Database
@@ -144,7 +144,7 @@ def test_notification_payloads() -> None:
     """A notification names queues and tasks, or reports a general change if too large. Its sender ignores
     it.
     """
-    news = News(
+    news = CommitSummary(
         ready=frozenset({"q"}), events=[("submitted", "t_1"), ("heartbeat", "t_2"), ("heartbeat", "t_3")]
     )
     text = encoded(news, "node-1")
@@ -154,11 +154,11 @@ def test_notification_payloads() -> None:
     assert received is not None
     assert received.ready == {"q"}
     assert sorted(received.events) == [("heartbeat", None), ("submitted", "t_1")]
-    much = encoded(News(events=[("submitted", f"t_{n}") for n in range(1_000)]), "node-1")
+    much = encoded(CommitSummary(events=[("submitted", f"t_{n}") for n in range(1_000)]), "node-1")
     assert much is not None
-    assert len(much) < NEWS_BYTES_MAX
+    assert len(much) < NOTIFY_BYTES_MAX
     assert decoded(much, "node-2") == EVERYTHING == decoded("of another version", "node-2")
-    assert encoded(News(), "node-1") is None
+    assert encoded(CommitSummary(), "node-1") is None
 
 
 def test_passwords_are_never_revealed(caplog: pytest.LogCaptureFixture) -> None:

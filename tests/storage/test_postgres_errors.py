@@ -13,10 +13,10 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
-from tessera.core.limits import CONNECT_SECONDS_MAX, PATIENCE_SECONDS_MAX, SECOND_US
-from tessera.storage.postgres.connection import Dsn, refusal_of
+from tessera.core.limits import CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX, SECOND_US
+from tessera.core.runtime import real_runtime
+from tessera.storage.postgres.connection import Dsn, translate_error
 from tessera.testing_postgres import Server, on_database
 from tests.service.running import Reply, Running
 from tests.storage.pooler import Pooler
@@ -55,7 +55,7 @@ def test_nul_is_named_only_if_it_was_rejected(postgres: str, statement: str, is_
     """An error mentions U+0000 only if that is the character that the server rejected."""
     with psycopg.connect(postgres) as connection, pytest.raises(psycopg.DataError) as refused:
         connection.execute(statement.encode())
-    error = refusal_of(refused.value)
+    error = translate_error(refused.value)
 
     assert isinstance(error, InvalidRequest)
     assert ("U+0000" in error.detail) == is_nul
@@ -80,8 +80,8 @@ def test_an_exhausted_pooler(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with Pooler(dsn, by_the_transaction=False) as pooler, tessera.open(pooler.dsn) as store:
         store.define_queue("q")
         monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 0.3)
-        monkeypatch.setattr("tessera.storage.postgres.workers.PATIENCE_SECONDS_MAX", 0.5)
-        monkeypatch.setattr("tessera.storage.postgres.readers.PATIENCE_SECONDS_MAX", 0.5)
+        monkeypatch.setattr("tessera.storage.postgres.workers.DATABASE_WAIT_SECONDS_MAX", 0.5)
+        monkeypatch.setattr("tessera.storage.postgres.readers.DATABASE_WAIT_SECONDS_MAX", 0.5)
         pooler.is_full = True
         refusals: list[TesseraError] = []
         with ThreadPoolExecutor(8) as threads:
@@ -133,14 +133,14 @@ def test_outage_errors_hide_the_database_address(
     ended = node.end()
 
     assert {(reply.status, reply.json["definite"]) for reply in replies} == {(503, True)}
-    assert took < PATIENCE_SECONDS_MAX + CONNECT_SECONDS_MAX
+    assert took < DATABASE_WAIT_SECONDS_MAX + CONNECT_SECONDS_MAX
     bodies = b" ".join(reply.body for reply in replies).decode()
     assert not [word for word in ("127.0.0.1", str(pooler.port), "whoever", "refused:") if word in bodies]
     assert [log.count(message) for message in ("not listening", "listening again")] == [1, 1]
     assert str(pooler.port) in log
     assert back.status == 200
     assert ended == 0
-    assert (runtime.elapsed_us() - since) / SECOND_US < PATIENCE_SECONDS_MAX
+    assert (runtime.elapsed_us() - since) / SECOND_US < DATABASE_WAIT_SECONDS_MAX
 
 
 def test_a_role_without_privileges_gets_a_clear_error(dsn: str) -> None:

@@ -10,15 +10,15 @@ from contextlib import ExitStack, contextmanager
 import psycopg
 import pytest
 
-from tessera.core.clock_and_chance import real_runtime
-from tessera.storage.port import News
+from tessera.core.runtime import real_runtime
+from tessera.storage.port import CommitSummary
 from tessera.storage.postgres.connection import Dsn
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.notifications import encoded
 
 FILES = 1_100  # more than `select` supports
-NEWS = News(ready=frozenset({"q"}))
+NEWS = CommitSummary(ready=frozenset({"q"}))
 
 
 @contextmanager
@@ -33,7 +33,7 @@ def many_open_files() -> Iterator[None]:
         yield
 
 
-def hears(dsn: str, received: list[News]) -> bool:
+def hears(dsn: str, received: list[CommitSummary]) -> bool:
     """Send notifications, and return True if the listener receives one before the timeout."""
     runtime = real_runtime()
     until = runtime.elapsed_us() + 20_000_000
@@ -48,7 +48,7 @@ def hears(dsn: str, received: list[News]) -> bool:
 
 def test_it_listens_with_any_number_of_open_files(dsn: str, store: object) -> None:
     """The listener works in a process with more than 1,024 open files."""
-    database, received = Database(Dsn(dsn), real_runtime()), list[News]()
+    database, received = Database(Dsn(dsn), real_runtime()), list[CommitSummary]()
     with many_open_files():
         listener = Listener(database, received.append)
         assert hears(dsn, received)
@@ -60,10 +60,10 @@ def test_the_listener_recovers_from_any_error(
     dsn: str, store: object, caplog: pytest.LogCaptureFixture
 ) -> None:
     """After an unexpected error, the listener logs it and reconnects."""
-    database, received = Database(Dsn(dsn), real_runtime()), list[News]()
+    database, received = Database(Dsn(dsn), real_runtime()), list[CommitSummary]()
     failures = iter([ZeroDivisionError("unforeseen")])
 
-    def callback(news: News) -> None:
+    def callback(news: CommitSummary) -> None:
         if news.ready and (failure := next(failures, None)) is not None:
             raise failure
         received.append(news)

@@ -11,7 +11,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.queue.models import Claim, Empty, Lease
 from tessera.schedules.claim import claim
 from tessera.storage.jobs import Job
@@ -42,7 +42,7 @@ def test_the_library_terminates_a_stalled_transaction(
     This also works if the stalled process has a custom application name.
     """
     monkeypatch.setitem(SESSION, "lock_timeout", "1500")
-    monkeypatch.setattr("tessera.storage.postgres.writer.IDLE_VERB_SECONDS_MAX", 1)
+    monkeypatch.setattr("tessera.storage.postgres.writer.IDLE_WRITE_SECONDS_MAX", 1)
     with tessera.open(dsn) as waiting, connect(Dsn(f"{dsn}&application_name={name}"))[0] as stalled:
         stalled.pgconn.enter_pipeline_mode()
         for statement in ("begin", ENGINE["lock_log"].text):

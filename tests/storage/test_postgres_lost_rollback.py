@@ -10,7 +10,7 @@ import tessera
 def test_the_operation_runs_again_on_a_new_connection(dsn, monkeypatch, caplog):
     with tessera.open(dsn) as store, psycopg.connect(dsn, autocommit=True) as admin:
         store.define_queue("q")
-        disk = store._door._engine._database.disk
+        disk = store._transport._engine._database.disk
 
         def end_connection(_opening):
             monkeypatch.undo()

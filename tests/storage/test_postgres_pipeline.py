@@ -6,8 +6,8 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import Unavailable
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace, Transaction
 from tessera.storage.postgres.array_parameters import arrays_of

@@ -10,9 +10,9 @@ import psutil
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
-from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US, STOP_SECONDS_MAX
+from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, SECOND_US, STOP_SECONDS_MAX
+from tessera.core.runtime import real_runtime
 from tests.storage.test_postgres_errors import asked
 from tests.system.chaos.cluster import Cluster, cluster, pair
 from tests.system.chaos.nodes import Node
@@ -80,7 +80,7 @@ def test_a_missing_standby_blocks_writes_but_not_reads(
 
         refused = []
         seconds = took(lambda: refused.append(asked(node, key, "/v1/tasks", ask)))
-        assert PATIENCE_SECONDS_MAX - 1 < seconds < PATIENCE_SECONDS_MAX + 5
+        assert DATABASE_WAIT_SECONDS_MAX - 1 < seconds < DATABASE_WAIT_SECONDS_MAX + 5
         assert (refused[0].status, refused[0].json["definite"]) == (503, True)
         assert "standby" in refused[0].json["detail"]
         counts, health = asked(node, key, "/v1/counts"), asked(node, key, "/v1/health")
@@ -101,7 +101,7 @@ def test_unconfirmed_writes_are_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
 
     Later writes are rejected. Once the standby resumes, a retry with the same key replays the result.
     """
-    monkeypatch.setattr("tessera.storage.postgres.durability.PATIENCE_SECONDS_MAX", 1)
+    monkeypatch.setattr("tessera.storage.postgres.durability.DATABASE_WAIT_SECONDS_MAX", 1)
     with pair() as (_, standby, dsn), tessera.open(dsn) as store:
         store.define_queue("q")
         for name in ("a", "b"):
@@ -126,7 +126,7 @@ def test_unconfirmed_writes_are_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_frozen_server_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """Requests time out if the server's host accepts connections but the server never responds."""
     for module in ("connection", "workers", "readers"):
-        monkeypatch.setattr(f"tessera.storage.postgres.{module}.PATIENCE_SECONDS_MAX", 1)
+        monkeypatch.setattr(f"tessera.storage.postgres.{module}.DATABASE_WAIT_SECONDS_MAX", 1)
     with cluster() as (server, dsn), tessera.open(f"{dsn}&connect_timeout=2") as store:
         store.define_queue("q")
         assert store.counts()

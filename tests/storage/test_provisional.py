@@ -11,7 +11,7 @@ import pytest
 
 from tessera.access.grants import OWNER
 from tessera.access.guard import Guarded
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.thread_engine import DirectEngine
 

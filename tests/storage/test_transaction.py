@@ -170,9 +170,9 @@ def test_a_long_backlog_of_overdue_things(engine: DirectEngine) -> None:
         return 3
 
     def asks(tx: Any, runtime: Any) -> int:
-        if tx.settled < 75:
+        if tx.overdue_processed < 75:
             raise Overdue(settle)
-        return int(tx.settled)
+        return int(tx.overdue_processed)
 
     assert engine.submit(asks).result() == 75
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.core.limits import ERROR_BYTES_MAX, ERROR_SHOWN_CHARS_MAX
-from tessera.triage.causes import cause_of, error_excerpt, telling_line, truncate_error
+from tessera.triage.causes import cause_of, error_excerpt, error_summary, truncate_error
 
 CORPUS: dict[str, list[str]] = json.loads(Path(__file__).with_name("corpus.json").read_text())["errors"]
 LOG = "".join(f"step {number} done\n" for number in range(700))
@@ -55,8 +55,8 @@ def test_a_traceback_has_the_cause_of_its_message(name: str) -> None:
 def test_the_summary_names_the_failure(name: str, summary: str) -> None:
     """It survives truncation for the store and for a list."""
     for error in (CORPUS[name][0], truncate_error(LOG + CORPUS[name][0])):
-        assert telling_line(error).startswith(summary)
-        assert telling_line(error_excerpt(error)) == telling_line(error)
+        assert error_summary(error).startswith(summary)
+        assert error_summary(error_excerpt(error)) == error_summary(error)
         assert len(error_excerpt(error)) <= ERROR_SHOWN_CHARS_MAX
 
 

@@ -17,7 +17,7 @@ from tessera.worker import Failed, Worker
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.program import Program
 from tests.alerts.polling import fail_with
-from tests.alerts.rules import look_once
+from tests.alerts.rules import poll_once
 from tests.triage.test_grouping import CORPUS, LOG
 
 SAME = [*CORPUS["anthropic 429"], *CORPUS["anthropic 429"][:2]]
@@ -27,9 +27,9 @@ DIFFERENT = [f"API Error: {status}" for status in (429, 500, 401, 502, 529)]
 def test_alerts_and_triage_name_the_same_groups(store: Tessera, world: World) -> None:
     """Every failure of the corpus is one group and one alert, and its id selects its tasks."""
     store.define_queue("q", max_attempts=1)
-    look_once(store, world.runtime())
+    poll_once(store, world.runtime())
     fail_with(store, [error for errors in CORPUS.values() for error in errors])
-    look_once(store, world.runtime())
+    poll_once(store, world.runtime())
 
     groups = store.failures()
     assert [group.count for group in groups] == [3] * len(CORPUS)

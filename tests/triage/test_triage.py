@@ -9,7 +9,7 @@ import pytest
 import tessera
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.queue.titles import of_beginning
-from tessera.triage.causes import cause_of, telling_line
+from tessera.triage.causes import cause_of, error_summary
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
 
@@ -176,7 +176,7 @@ def test_failures_are_grouped_by_what_went_wrong(one_attempt: StoreHarness) -> N
 def test_which_errors_are_alike(one: str, other: str | None, alike: bool) -> None:
     """The variable parts of an error's summary do not affect its cause."""
     assert (cause_of(one) == cause_of(other)) is alike
-    assert telling_line(one)
+    assert error_summary(one)
 
 
 def test_titles_of_briefs() -> None:

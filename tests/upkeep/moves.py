@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.testing import die_at
 from tests.upkeep import sample_data
 

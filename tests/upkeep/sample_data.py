@@ -9,14 +9,14 @@ import apsw
 import tessera
 from tessera import models
 from tessera.testing import World
-from tests.alerts.rules import look_once
+from tests.alerts.rules import poll_once
 
 
 def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
     """Fill a store, and return its live lease, an API key and an approval."""
     store.define_queue("q", lease_seconds=600, heartbeat_seconds=60, max_attempts=2, backoff_base_seconds=0)
     store.define_queue("other")
-    look_once(store, world.runtime())
+    poll_once(store, world.runtime())
 
     def claimed(task_id: str, **spec: Any) -> models.Lease:
         store.enqueue({"queue": "q", "kind": "k", "brief": {"of": task_id}, "task_id": task_id, **spec})
@@ -64,7 +64,7 @@ def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
     store.put_record("facts", "one", {"n": 2}, record.version)
     for number in range(3):
         store.publish_feed("news", {"n": number})
-    assert {one.about for one in look_once(store, world.runtime())} == {"question", "dead"}
+    assert {one.about for one in poll_once(store, world.runtime())} == {"question", "dead"}
     key = store.issue_key(name="kept", queues=["q"], scopes=["admin"])
     approval = store.issue_approval(effect_classes=["public"])
     return {"held": held, "key": key, "approval": approval}

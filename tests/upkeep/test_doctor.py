@@ -257,7 +257,7 @@ def test_a_system_without_a_table_of_locks(sample: SampleStore, monkeypatch: pyt
     monkeypatch.setattr(lock_holders, "TABLE", sample.directory / "none")
 
     assert lock_holders.holders(sample.path) == lock_holders.Holders()
-    assert lock_holders.told_of(sample.path) == ""
+    assert lock_holders.describe_others(sample.path) == ""
     assert diagnose(sample).ok
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
 from tessera.storage.port import Transaction
 from tessera.storage.postgres.probe import Facts
 from tessera.storage.postgres.rows import Server
@@ -48,7 +48,7 @@ def test_overdue_work_is_reported(dsn: str) -> None:
         store.define_queue("q", lease_seconds=1, heartbeat_seconds=1, miss_limit=1)
         store.enqueue(queue="q", kind="k", brief={})
         store.claim("q", "w")
-        store._door.keeper()._engine.submit(_long_ago).result()
+        store._transport.keeper()._engine.submit(_long_ago).result()
     found = tessera.doctor(dsn)
 
     assert [one.subject for one in found.advice if one.level == "act"] == ["late", "reaper"]

@@ -11,8 +11,8 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError, Unavailable
+from tessera.core.runtime import real_runtime
 from tessera.testing_postgres import database
 from tests.upkeep.conftest import SampleStore
 from tests.upkeep.moves import back, command, contents

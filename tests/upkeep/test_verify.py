@@ -13,7 +13,7 @@ import tessera
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import FINDINGS_PER_CHECK_MAX
 from tessera.testing import LoopThread, open_on_loop, temporary_store
-from tests.lite.workshop import furnish, put, won
+from tests.lite.workspace_helpers import furnish, put, won
 from tests.upkeep.conftest import SampleStore
 from tests.upkeep.damage import DAMAGE, SERIAL
 from tests.upkeep.sample_data import sql
@@ -148,7 +148,7 @@ def test_a_store_without_maintenance_rejects_verify(sample: SampleStore) -> None
     """A store that was opened without maintenance support rejects `verify`."""
     engine = LoopThread(sample.path, sample.world.runtime())
     with (
-        tessera.library.Tessera(tessera.app.DirectDoor(engine, sample.world.runtime())) as store,
+        tessera.library.Tessera(tessera.app.LocalTransport(engine, sample.world.runtime())) as store,
         pytest.raises(InvalidRequest),
     ):
         store.verify()

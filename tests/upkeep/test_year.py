@@ -17,8 +17,8 @@ from statistics import median
 import apsw
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.limits import CLAIMS_PER_BATCH_MAX, DAY_SECONDS, TASKS_PER_BATCH_MAX
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.testing import World
 
@@ -71,7 +71,7 @@ def _work(store: Tessera, number: int) -> None:
 
 
 def _connection(store: Tessera) -> apsw.Connection:
-    return store._door._engine._writer.connection
+    return store._transport._engine._writer.connection
 
 
 def _claim_by_one_in_a_new_store(store: Tessera, path: Path) -> float:

@@ -16,7 +16,7 @@ import apsw
 import pytest
 
 from tessera.wake.errors import BodyTooLarge, Storage
-from tessera.wake.folders import run_directory, state_directory
+from tessera.wake.paths import run_directory, state_directory
 from tests.wake.conftest import Daemon, Room, Tmux, until
 from tests.wake.test_tmux import attach, until_deferred
 

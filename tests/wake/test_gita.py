@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.testing import World
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
 from tessera.wake.gita_registry import Registry, registry_path

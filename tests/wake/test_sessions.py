@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.testing import World
 from tessera.wake import deliveries
 from tessera.wake.doctor import examine

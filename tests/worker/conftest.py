@@ -21,7 +21,7 @@ class Outage:
     """A transport that fails the next `times` calls, optionally after running them."""
 
     def __init__(self, door: Door) -> None:
-        self._door = door
+        self._transport = door
         self.times = 0
         self.only: str | None = None  # the only operation that fails; None for all
         self.answers_get_lost = False
@@ -29,10 +29,10 @@ class Outage:
 
     def call(self, verb: str, ask: bytes, body: Any = b"") -> Any:
         if self.times == 0 or self.only not in (None, verb):
-            return self._door.call(verb, ask, body)
+            return self._transport.call(verb, ask, body)
         self.times -= 1
         if self.answers_get_lost:
-            self._door.call(verb, ask, body)
+            self._transport.call(verb, ask, body)
         raise Unavailable(**({} if self.retry_after is None else {"retry_after_seconds": self.retry_after}))
 
     def end(self) -> None:
@@ -40,10 +40,10 @@ class Outage:
         self.times = 0
 
     def as_key(self, secret: str) -> Door:
-        return self._door.as_key(secret)
+        return self._transport.as_key(secret)
 
     def close(self) -> None:
-        self._door.close()
+        self._transport.close()
 
 
 @pytest.fixture

@@ -64,7 +64,7 @@ def sees_workspace(caller: Caller, workspace_id: str | None) -> bool:
     return caller.admin or caller.workspace_id == workspace_id
 
 
-def workspace_in_sight(caller: Caller) -> str | None:
+def workspace_filter(caller: Caller) -> str | None:
     """Return the SQL parameter that limits a query to the caller's workspace.
 
     The value is the workspace id, an empty string for items outside any workspace, or None for no limit.
@@ -72,7 +72,7 @@ def workspace_in_sight(caller: Caller) -> str | None:
     return None if caller.admin else caller.workspace_id or ""
 
 
-def covers_queue(caller: Caller, queue: str) -> None:
+def require_queue_access(caller: Caller, queue: str) -> None:
     """Raise `Forbidden` unless the caller's grant includes the queue."""
     if not sees_queue(caller, queue):
         raise Forbidden("the API key does not grant access to this queue")
@@ -83,14 +83,14 @@ def sees_queue(caller: Caller, queue: str) -> bool:
     return caller.queues is None or queue in caller.queues
 
 
-def covers_task(caller: Caller, queue: str, kind: str) -> None:
+def require_task_access(caller: Caller, queue: str, kind: str) -> None:
     """Raise `Forbidden` unless the caller's grant includes both the queue and the task kind."""
-    covers_queue(caller, queue)
+    require_queue_access(caller, queue)
     if caller.kinds is not None and kind not in caller.kinds:
         raise Forbidden("the API key does not grant access to this task kind")
 
 
-def holds_effect(caller: Caller, effect: int) -> None:
+def require_effect_class(caller: Caller, effect: int) -> None:
     """Raise `ScopeDenied` unless the caller's grant includes the effect class."""
     if caller.effects is not None and effect not in caller.effects:
         raise ScopeDenied(f"the API key lacks effect class {EFFECT_CLASSES[effect]}")
@@ -101,30 +101,30 @@ def may_start(caller: Caller, effect: int) -> None:
 
     `write-repo` and `public` also require the admin scope.
     """
-    holds_effect(caller, effect)
+    require_effect_class(caller, effect)
     if effect in ADMIN_EFFECTS and not caller.admin:
         raise ScopeDenied(f"effect class {EFFECT_CLASSES[effect]} needs an admin key")
 
 
-def is_admin(caller: Caller) -> None:
+def require_admin(caller: Caller) -> None:
     """Raise `ScopeDenied` unless the caller has the admin scope."""
     if not caller.admin:
         raise ScopeDenied("this operation needs an admin key")
 
 
-def holds_store(caller: Caller) -> None:
+def require_store_scope(caller: Caller) -> None:
     """Raise `Forbidden` unless the caller has the store scope."""
     if "store" not in caller.scopes:
         raise Forbidden("this operation needs an API key with the store scope")
 
 
-def claims_directly(workspace_id: str | None) -> None:
+def reject_workspace_queue(workspace_id: str | None) -> None:
     """Raise `Forbidden` for a workspace's queue, whose tasks can only be claimed through the ordered log."""
     if workspace_id is not None:
         raise Forbidden("this queue belongs to a workspace: use claim-next instead of claim")
 
 
-def is_owner(caller: Caller) -> None:
+def require_owner(caller: Caller) -> None:
     """Raise `ScopeDenied` unless the caller is the store's owner, who opens the store without an API key."""
     if caller.key_id is not None:
         raise ScopeDenied("only the store's owner may do this: open the store directly, without an API key")

@@ -7,9 +7,9 @@ from typing import Any
 
 from tessera.access import key_lookup
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.many_callers import refusal_or
+from tessera.core.batch_outcomes import result_or_error
 from tessera.core.models import Model
+from tessera.core.runtime import Runtime
 from tessera.storage.port import Transaction, Verb
 
 
@@ -20,8 +20,8 @@ class Guarded:
         verb: The wrapped operation.
         provisional: Nothing relies on the operation's writes until a later operation commits, so the engine
             need not wait for them to reach the disk.
-        patient: The operation has low priority, and others run before it.
-        presses: The operation is time-critical and runs before others.
+        low_priority: The operation has low priority, and others run before it.
+        urgent: The operation is time-critical and runs before others.
     """
 
     def __init__(
@@ -30,14 +30,14 @@ class Guarded:
         many: Verb | None,
         *,
         provisional: bool = False,
-        patient: bool = False,
-        presses: bool = False,
+        low_priority: bool = False,
+        urgent: bool = False,
     ) -> None:
         self.verb = verb
         self._many = many
         self.provisional = provisional
-        self.patient = patient
-        self.presses = presses
+        self.low_priority = low_priority
+        self.urgent = urgent
         self.__name__ = verb.__name__
 
     def __call__(self, tx: Transaction, runtime: Runtime, caller: Caller, request: Model) -> Any:
@@ -58,7 +58,8 @@ class Guarded:
         assert self._many is not None
         callers = {caller.key_id: caller for caller, _ in requests}
         errors = {
-            key_id: refusal_or(key_lookup.require_valid_key, tx, caller) for key_id, caller in callers.items()
+            key_id: result_or_error(key_lookup.require_valid_key, tx, caller)
+            for key_id, caller in callers.items()
         }
         if not any(errors.values()):
             return list(self._many(tx, runtime, requests))

@@ -9,12 +9,12 @@ from tessera.access.grants import Caller
 from tessera.access.models import Approval, ApprovalBody, IssuedKey, IssueKeyBody, KeyGrant, KeyRef, Keys
 from tessera.access.rows import ApprovalRow, KeyRow
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unauthorized
 from tessera.core.limits import APPROVAL_SECONDS, DAY_SECONDS, SECOND_US
 from tessera.core.models import ListNames
 from tessera.core.names import ALL, EFFECT_CLASSES, RUNTIME, SCOPES
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.storage.port import Transaction
 
@@ -25,7 +25,7 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
     A key with the `public` effect class needs an approval from the store's owner for exactly this grant.
     Issuing the key uses up the approval.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     grant = _normalize(request)
     _check_workspace(tx, grant)
     approval = _check_approval(tx, request.approval, grant) if "public" in grant.effect_classes else None
@@ -61,7 +61,7 @@ def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: A
 
     Only the store's owner can do this, on the store's machine.
     """
-    grants.is_owner(caller)
+    grants.require_owner(caller)
     token = f"approval_{runtime.token()}"
     expires_at = tx.now + APPROVAL_SECONDS * SECOND_US
     runtime.reach("issue_approval.read")
@@ -80,7 +80,7 @@ def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: A
 
 def revoke_key(tx: Transaction, runtime: Runtime, caller: Caller, request: KeyRef) -> KeyGrant:
     """Revoke an API key immediately. Revoking it again has no effect."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     key: KeyRow | None = tx.one("key_named", key_id=request.key_id)
     if key is None:
         raise NotFound("the API key does not exist")
@@ -96,7 +96,7 @@ def revoke_key(tx: Transaction, runtime: Runtime, caller: Caller, request: KeyRe
 
 def keys(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Keys:
     """List API keys, oldest first, without their secrets."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     rows: list[KeyRow] = tx.all("keys_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "key_id")
     return Keys(keys=[key_lookup.to_model(row) for row in page], next=after)

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from tessera.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
-from tessera.core.names import KEY_IN_TEXT
+from tessera.core.names import API_KEY_PATTERN
 from tessera.queue.input_schema import template
-from tessera.triage.causes import telling_line
+from tessera.triage.causes import error_summary
 
-_SECRET: Final = re.compile(KEY_IN_TEXT)
+_SECRET: Final = re.compile(API_KEY_PATTERN)
 
 
 class Question(Struct, frozen=True, tag="question"):
@@ -122,7 +122,7 @@ def question_details(row: UnalertedQuestion) -> Question:
 def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied]) -> Dead:
     """Add tasks that died of one cause to an alert's details, or create the details."""
     if details is None:
-        details = Dead(cause, without_secrets(telling_line(rows[0].error)), {}, [], rows[0].at)
+        details = Dead(cause, without_secrets(error_summary(rows[0].error)), {}, [], rows[0].at)
     return replace(
         details,
         in_queues=dict(Counter(details.in_queues) + Counter(row.queue for row in rows)),

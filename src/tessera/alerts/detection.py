@@ -31,13 +31,13 @@ from tessera.alerts.rows import (
 )
 from tessera.alerts.rules_file import DEAD, QUESTION, STALLED, Rules
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import ALERT_CHARS_MAX, ALERT_LOG_LINES, ALERTS_PER_LOOK, SECOND_US
+from tessera.core.limits import ALERT_CHARS_MAX, ALERT_EVENTS_PER_CHECK, ALERTS_PER_CHECK, SECOND_US
 from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATES
 from tessera.limits import stalled
 from tessera.lineage.lineages import Lineages
-from tessera.queue.dashboard_queries import first_line_at
+from tessera.queue.dashboard_queries import first_event_at
 from tessera.queue.rows import HealthRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of
@@ -66,7 +66,7 @@ class AlertChange(Struct, frozen=True):
     members: list[int] = []  # serials of the tasks to link to the alert
 
 
-class Known(Struct, frozen=True):
+class DetectorState(Struct, frozen=True):
     """The state that the sending node carries from one poll to the next."""
 
     place: int | None = None  # the last event read, or None before the first poll
@@ -75,7 +75,7 @@ class Known(Struct, frozen=True):
     has_more: bool = False  # True if the last poll reached its limit of new questions
 
 
-class Found(Struct, frozen=True):
+class PollResult(Struct, frozen=True):
     """The result of one poll: changes to alerts, the messages due per channel, and the delivery state."""
 
     now: int
@@ -83,12 +83,14 @@ class Found(Struct, frozen=True):
     closed: dict[str, str]  # outcomes of the alerts to close, by id
     place: int
     should_save_place: bool  # True if `place` should be saved even if nothing else changed
-    known: Known
+    known: DetectorState
     due: dict[str, list[AlertRow]]
     messages: Messages
 
 
-def detect(tx: Transaction, runtime: Runtime, rules: Rules, known: Known, check_stalled: bool) -> Found:
+def detect(
+    tx: Transaction, runtime: Runtime, rules: Rules, known: DetectorState, check_stalled: bool
+) -> PollResult:
     """Find the alerts to open, update and close, and the messages that are due.
 
     Stalled queues are only checked if `check_stalled` is true. The first poll of a store reports questions
@@ -102,7 +104,7 @@ def detect(tx: Transaction, runtime: Runtime, rules: Rules, known: Known, check_
         last_activity = _recent_activity(tx, rules, before)
     else:
         since, last_activity = known.since, dict(known.last_activity)
-    place = tx.one("log_reaches", after=before, limit=ALERT_LOG_LINES).value or before
+    place = tx.one("log_reaches", after=before, limit=ALERT_EVENTS_PER_CHECK).value or before
     alerts: list[AlertRow] = tx.all("alerts_open")
     changes: list[AlertChange] = []
     closed: dict[str, str] = {}
@@ -116,18 +118,18 @@ def detect(tx: Transaction, runtime: Runtime, rules: Rules, known: Known, check_
         last_activity |= _latest_activity(events)
         if known.place is None or any(event.type in _RESOLVING_EVENTS for event in events):
             closed |= _resolved_deaths(tx, alerts, changes)
-    has_more = len([change for change in changes if change.about == QUESTION]) == ALERTS_PER_LOOK
+    has_more = len([change for change in changes if change.about == QUESTION]) == ALERTS_PER_CHECK
     if check_stalled:
         _check_stalled(tx, rules, alerts, last_activity, since, changes, closed)
     rows: list[AlertMessageRow] = tx.all("alert_messages_going_on")
     messages = {(row.alert_id, row.channel): row for row in rows}
-    return Found(
+    return PollResult(
         now=tx.now,
         changes=changes,
         closed=closed,
         place=place,
-        should_save_place=saved_place is None or place - saved_place.value >= ALERT_LOG_LINES,
-        known=Known(place, last_activity, since, has_more),
+        should_save_place=saved_place is None or place - saved_place.value >= ALERT_EVENTS_PER_CHECK,
+        known=DetectorState(place, last_activity, since, has_more),
         due=due_by_channel(rules, [*alerts, *tx.all("alerts_ending")], messages, tx.now),
         messages=messages,
     )
@@ -139,7 +141,7 @@ def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
     if not queues:
         return []
     found = tx.all(
-        "questions_to_tell", queues=json_text(queues), chars=ALERT_CHARS_MAX + 1, limit=ALERTS_PER_LOOK
+        "questions_to_tell", queues=json_text(queues), chars=ALERT_CHARS_MAX + 1, limit=ALERTS_PER_CHECK
     )
     return [
         AlertChange(None, question_subject(row), QUESTION, question_details(row), [row.serial])
@@ -218,7 +220,7 @@ def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int
     lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
     if not lookback_us:
         return {}
-    first = first_line_at(tx, tx.now - lookback_us, place)
+    first = first_event_at(tx, tx.now - lookback_us, place)
     return _latest_activity(tx.all("queues_in_log", after=first - 1, until=place, types=_WATCHED_EVENTS))
 
 

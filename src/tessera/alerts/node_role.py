@@ -14,10 +14,10 @@ from typing import Final
 
 import psutil
 
+from tessera.alerts.operations import ROLE
 from tessera.alerts.rows import NodeRole
-from tessera.alerts.verbs import ROLE
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import ALERT_ROLE_SECONDS, SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.storage.port import Transaction
 
 _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"  # Linux only

@@ -14,17 +14,17 @@ from typing import Any, Final, Protocol
 
 from tessera.alerts import node_role, stored_alerts
 from tessera.alerts.apprise_channel import AppriseTransport
-from tessera.alerts.detection import Found, Known, detect
+from tessera.alerts.detection import DetectorState, PollResult, detect
 from tessera.alerts.messages import Message, message_about
 from tessera.alerts.node_role import name_of_this_node
 from tessera.alerts.rows import AlertRow
 from tessera.alerts.rules_file import STALLED, Channel, Rules
-from tessera.alerts.stored_alerts import Sent
+from tessera.alerts.stored_alerts import Delivery
 from tessera.alerts.webhook_channel import NotDelivered, WebhookTransport
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
 from tessera.core.limits import ALERT_ROLE_SECONDS, SECOND_US
-from tessera.storage.port import EngineOnLoop
+from tessera.core.runtime import Runtime
+from tessera.storage.port import AsyncEngine
 
 log = logging.getLogger("tessera.alerts")
 Listening = Callable[[], AbstractContextManager[asyncio.Event]]
@@ -71,7 +71,7 @@ class ChannelState:
         self.next_us = 0  # earliest time for the next attempt
         self.is_gone = False  # True after a 410: nothing more is sent until the service restarts
         self.backlog: deque[AlertRow] = deque()  # due at the last poll, and not started yet
-        self.found: Found | None = None  # the poll that produced the backlog
+        self.found: PollResult | None = None  # the poll that produced the backlog
 
     def free_slots(self, now_us: int) -> int:
         """Return how many more deliveries may start now. After a failure, only one runs at a time."""
@@ -104,7 +104,7 @@ class Notifier:
             ChannelState(name, transport_to(channel)) for name, channel in rules.channels.items()
         ]
         self._node = name_of_this_node(runtime)
-        self._known = Known()
+        self._known = DetectorState()
         self._is_sender = False
         self._renew_us = 0
         self._next_stall_check_us = 0
@@ -113,7 +113,7 @@ class Notifier:
             min(max(SECOND_US, min(stalled) // 10), 15 * SECOND_US) if stalled else None
         )
 
-    async def run(self, engine: EngineOnLoop, listening: Listening) -> None:
+    async def run(self, engine: AsyncEngine, listening: Listening) -> None:
         """Poll and send alerts until cancelled. `listening` provides the wake-up event."""
         with listening() as changed:
             try:
@@ -134,16 +134,16 @@ class Notifier:
             finally:
                 await self._shut_down(engine)
 
-    async def _poll(self, engine: EngineOnLoop, changed: asyncio.Event) -> None:
+    async def _poll(self, engine: AsyncEngine, changed: asyncio.Event) -> None:
         """Poll once, save any changes to alerts, and start the deliveries that are due."""
         now_us = self._runtime.elapsed_us()
         if not await self._has_role(engine, now_us):
             self._clear_backlogs()
             return
         check_stalled = self._stall_check_interval_us is not None and now_us >= self._next_stall_check_us
-        found: Found = await engine.read(detect, self._rules, self._known, check_stalled)
+        found: PollResult = await engine.read(detect, self._rules, self._known, check_stalled)
         if found.changes or found.closed or found.should_save_place:
-            if not await engine.submit(stored_alerts.store_found, self._node, found):
+            if not await engine.submit(stored_alerts.save_poll, self._node, found):
                 self._renew_us = 0  # another node took over, or an alert was closed meanwhile
                 changed.set()
                 return
@@ -162,7 +162,7 @@ class Notifier:
             channel.found = found
             self._send_backlog(engine, channel, changed)
 
-    async def _has_role(self, engine: EngineOnLoop, now_us: int) -> bool:
+    async def _has_role(self, engine: AsyncEngine, now_us: int) -> bool:
         """Take or renew the sender role when necessary, and return True if this node holds it."""
         if self._is_sender and now_us < self._renew_us:
             return True
@@ -172,11 +172,11 @@ class Notifier:
         )
         self._renew_us = now_us + ALERT_ROLE_SECONDS * SECOND_US // 3
         if self._is_sender and not was_sender:
-            self._known = Known()
+            self._known = DetectorState()
             log.info("this node is sending alerts using the rules in %s", self._rules.file)
         return self._is_sender
 
-    def _send_backlog(self, engine: EngineOnLoop, channel: ChannelState, changed: asyncio.Event) -> None:
+    def _send_backlog(self, engine: AsyncEngine, channel: ChannelState, changed: asyncio.Event) -> None:
         """Start as many deliveries as the channel allows.
 
         Each delivery starts the next when it ends, because a poll reads every open alert and is too expensive
@@ -200,15 +200,15 @@ class Notifier:
             channel.backlog.clear()
 
     async def _send(
-        self, engine: EngineOnLoop, channel: ChannelState, due: list[AlertRow], found: Found
+        self, engine: AsyncEngine, channel: ChannelState, due: list[AlertRow], found: PollResult
     ) -> None:
         """Send messages to a channel, recording the attempt before and its result after."""
         try:
             if channel.failures and not await channel.transport.is_reachable():
                 channel.failed(NotDelivered("could not connect", is_local=True), self._runtime.elapsed_us())
                 return
-            sent: list[Sent] = await engine.submit(
-                stored_alerts.begin_to_send, self._node, channel.name, due, found.messages
+            sent: list[Delivery] = await engine.submit(
+                stored_alerts.begin_delivery, self._node, channel.name, due, found.messages
             )
             if not sent:
                 return
@@ -230,13 +230,13 @@ class Notifier:
                 channel.failed(error, self._runtime.elapsed_us())
                 if not error.is_unknown:
                     await engine.submit(
-                        stored_alerts.end_to_send, channel.name, sent, False, error.was_reached
+                        stored_alerts.finish_delivery, channel.name, sent, False, error.was_reached
                     )
             else:
                 if channel.failures:
                     log.info("channel %s is accepting messages again", channel.name)
                 channel.failures = 0
-                await engine.submit(stored_alerts.end_to_send, channel.name, sent, True, True)
+                await engine.submit(stored_alerts.finish_delivery, channel.name, sent, True, True)
         except TesseraError as error:
             channel.failed(NotDelivered(error.code), self._runtime.elapsed_us())
             log.warning("delivery to channel %s is delayed: %s: %s", channel.name, error.code, error)
@@ -244,7 +244,7 @@ class Notifier:
             channel.failed(NotDelivered("unexpected error"), self._runtime.elapsed_us())
             log.error("delivery to channel %s is delayed: %s", channel.name, type(error).__name__)
 
-    async def _shut_down(self, engine: EngineOnLoop) -> None:
+    async def _shut_down(self, engine: AsyncEngine) -> None:
         """Cancel deliveries, close the transports and give up the sender role."""
         self._clear_backlogs()
         sending: list[asyncio.Task[Any]] = [task for channel in self._channels for task in channel.in_flight]

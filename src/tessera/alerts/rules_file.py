@@ -18,8 +18,8 @@ from tessera.core.decoding_errors import expected, nearest
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import ALERT_RULES_BYTES_MAX, ALERT_SECONDS_MAX, SECOND_US
 from tessera.core.text_decoding import NotText, read
+from tessera.core.time_parsing import DURATIONS, seconds
 from tessera.core.toml_documents import parse_toml, with_line_feeds
-from tessera.core.typed_times import DURATIONS, seconds
 
 About = Literal["question", "dead", "stalled"]
 QUESTION, DEAD, STALLED = "question", "dead", "stalled"

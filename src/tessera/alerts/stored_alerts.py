@@ -6,16 +6,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.alerts import bulk
-from tessera.alerts.detection import AlertTask, Found
+from tessera.alerts.detection import AlertTask, PollResult
 from tessera.alerts.due_messages import Messages
 from tessera.alerts.node_role import holds_role
 from tessera.alerts.rows import AlertMessageRow, AlertRow
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.storage.port import Transaction
 
 
-class Sent(Struct, frozen=True):
+class Delivery(Struct, frozen=True):
     """A message in flight to a channel.
 
     `sent_before` counts the earlier messages that may have arrived. `was_delivered` is true if at least one
@@ -32,7 +32,7 @@ class Sent(Struct, frozen=True):
         return self.alert.closed_at is not None
 
 
-def store_found(tx: Transaction, runtime: Runtime, holder: str, found: Found) -> bool:
+def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult) -> bool:
     """Save the result of a poll.
 
     Return False without changing anything if another node has taken over or one of the alerts was closed
@@ -65,9 +65,9 @@ def store_found(tx: Transaction, runtime: Runtime, holder: str, found: Found) ->
     return True
 
 
-def begin_to_send(
+def begin_delivery(
     tx: Transaction, runtime: Runtime, holder: str, channel: str, wanted: list[AlertRow], seen: Messages
-) -> list[Sent]:
+) -> list[Delivery]:
     """Record an attempt to send alerts to a channel, and return the deliveries that may proceed.
 
     Nothing may proceed if another node has taken over. An alert is skipped if it was closed, or if its
@@ -82,7 +82,7 @@ def begin_to_send(
         if before != seen.get((alert.alert_id, channel)) or closed_at[alert.alert_id] != alert.closed_at:
             continue
         row = before or AlertMessageRow(alert.alert_id, channel, 0, 0, None, None, 0)
-        delivery = Sent(alert, row.sends + row.ends, row.told_at is not None)
+        delivery = Delivery(alert, row.sends + row.ends, row.told_at is not None)
         rows.append(
             replace(
                 row,
@@ -97,8 +97,8 @@ def begin_to_send(
     return sent
 
 
-def end_to_send(
-    tx: Transaction, runtime: Runtime, channel: str, sent: list[Sent], delivered: bool, was_reached: bool
+def finish_delivery(
+    tx: Transaction, runtime: Runtime, channel: str, sent: list[Delivery], delivered: bool, was_reached: bool
 ) -> None:
     """Record that the messages were delivered or definitely were not.
 

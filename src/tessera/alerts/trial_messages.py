@@ -10,9 +10,9 @@ from tessera.alerts.messages import trial_message
 from tessera.alerts.notifier import Transport, transport_to
 from tessera.alerts.rules_file import Channel, Rules
 from tessera.alerts.webhook_channel import NotDelivered
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime, real_runtime
 
 
 class Trial(Struct, frozen=True):

@@ -12,9 +12,9 @@ from tessera.client.connections import Connections
 from tessera.client.http_messages import Received, Sent, Wire, key_or_none
 from tessera.client.httpx_http import LIMITS, failure, timeout, url_of
 from tessera.client.retries import RETRIES, RetryPolicy
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.proxies import proxy_for
+from tessera.core.runtime import Runtime, real_runtime
 
 
 class AsyncTransport(Protocol):
@@ -39,12 +39,12 @@ class AsyncTessera(AsyncVerbs):
         Args:
             door: The transport that runs the operations.
         """
-        self._door = door
+        self._transport = door
 
     @property
     def door(self) -> AsyncTransport:
         """The transport that runs this store's operations."""
-        return self._door
+        return self._transport
 
     def as_key(self, secret: str) -> AsyncTessera:
         """Return a view of this store that has only an API key's permissions.
@@ -55,11 +55,11 @@ class AsyncTessera(AsyncVerbs):
         Returns:
             A store that shares this one's connections. Closing either closes both.
         """
-        return AsyncTessera(self._door.as_key(secret))
+        return AsyncTessera(self._transport.as_key(secret))
 
     async def close(self) -> None:
         """Close the connections. Every acknowledged write is already durable."""
-        await self._door.close()
+        await self._transport.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -169,7 +169,7 @@ class AsyncClient(AsyncTessera):
     @property
     def url(self) -> str:
         """The service's URL."""
-        door = self._door
+        door = self._transport
         assert isinstance(door, AsyncHttpTransport)
         return door.wire.url
 

@@ -20,7 +20,6 @@ from msgspec import Raw, Struct
 from tessera import models
 from tessera.client.retries import repeatable
 from tessera.core import trace_context
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import (
     REGISTRY,
     InvalidRequest,
@@ -33,6 +32,7 @@ from tessera.core.errors import (
 from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.core.models import Model
 from tessera.core.names import OTHER_BRIEFS, VERSION
+from tessera.core.runtime import Runtime
 from tessera.core.text_decoding import setting
 from tessera.surface import SURFACE, Row
 

@@ -23,9 +23,9 @@ from tessera.client.http_messages import (
     connect_error,
     no_response_error,
 )
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 
 _PORT_MAX: Final = 0xFFFF
 _CHUNK_BYTES: Final = 64 << 10

@@ -9,9 +9,9 @@ from tessera.client.connections import Connections, Pool
 from tessera.client.http_messages import Received, Sent, Wire, key_or_none
 from tessera.client.plain_http import PlainHttp, supports
 from tessera.client.retries import RETRIES, RetryPolicy
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.proxies import proxy_for
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 
 
@@ -107,7 +107,7 @@ class Client(Tessera):
     @property
     def url(self) -> str:
         """The service's URL."""
-        door = self._door
+        door = self._transport
         assert isinstance(door, HttpTransport)
         return door.wire.url
 

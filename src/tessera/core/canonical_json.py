@@ -85,10 +85,10 @@ def canonical(raw: Raw | bytes, where: str, bytes_max: int) -> str:
     try:
         return _canonical(raw, where, bytes_max)
     except RecursionError:
-        return on_new_stack(_canonical, raw, where, bytes_max, True)
+        return call_on_fresh_stack(_canonical, raw, where, bytes_max, True)
 
 
-def on_new_stack(work: Callable[..., Result], *args: Any) -> Result:
+def call_on_fresh_stack(work: Callable[..., Result], *args: Any) -> Result:
     """Call a function in a new thread and return its result.
 
     A deeply nested document can need half of Python's recursion limit, which is more than the caller's stack
@@ -142,7 +142,7 @@ def strict_json(value: object, where: str = "") -> bytes:
     try:
         return _strict_json(value, where)
     except RecursionError:
-        return on_new_stack(_strict_json, value, where, True)
+        return call_on_fresh_stack(_strict_json, value, where, True)
 
 
 def _strict_json(value: object, where: str, is_new_stack: bool = False) -> bytes:

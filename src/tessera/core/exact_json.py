@@ -14,7 +14,7 @@ def document(text: str) -> Any:
     return decoder.decode(text)
 
 
-def refuse_constant(word: str) -> NoReturn:
+def reject_constant(word: str) -> NoReturn:
     """Raise `ValueError` for NaN or infinity, which Python's parser would otherwise accept."""
     raise ValueError(f"{word} is not a valid JSON value")
 
@@ -28,4 +28,4 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields
 
 
-decoder: Final = json.JSONDecoder(parse_constant=refuse_constant, object_pairs_hook=_object)
+decoder: Final = json.JSONDecoder(parse_constant=reject_constant, object_pairs_hook=_object)

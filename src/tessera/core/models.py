@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct, structs
 
 from tessera.core import limits, names
-from tessera.core.canonical_json import on_new_stack
+from tessera.core.canonical_json import call_on_fresh_stack
 from tessera.core.errors import InvalidRequest
 
 Name = Annotated[str, Meta(pattern=names.NAME_PATTERN)]
@@ -77,7 +77,7 @@ def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = 
         try:
             request = msgspec.json.decode(document, type=model)
         except RecursionError:
-            request = on_new_stack(partial(msgspec.json.decode, document, type=model))
+            request = call_on_fresh_stack(partial(msgspec.json.decode, document, type=model))
     except RecursionError as error:
         raise InvalidRequest("the JSON is nested too deeply") from error
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:

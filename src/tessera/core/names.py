@@ -38,7 +38,7 @@ ORIGIN_PATTERN: Final = (
 )
 HOST_PATTERN: Final = r"^[a-z0-9.\-]+$(?!\n)"
 # matches anything that looks like a Tessera secret
-KEY_IN_TEXT: Final = r"(tessera|approval|whsec)_[A-Za-z0-9_+/=-]{16,}"
+API_KEY_PATTERN: Final = r"(tessera|approval|whsec)_[A-Za-z0-9_+/=-]{16,}"
 
 # The description of each pattern that error messages show instead of the regular expression.
 FORMS: Final = {
@@ -75,7 +75,7 @@ RUNTIME: Final = "agent:runtime"  # the scope that lets a workspace's agents cla
 
 TOMBSTONES: Final = "negative.knowledge"  # the record store in which dead tasks leave a tombstone
 REFLEXES: Final = "tessera.reflexes"  # the only reserved record store that users can write to
-OUR_STORES: Final = "tessera."  # record store names with this prefix are reserved
+RESERVED_STORE_PREFIX: Final = "tessera."  # record store names with this prefix are reserved
 
 OCTETS: Final = "application/octet-stream"  # the default media type
 

@@ -9,7 +9,7 @@ from typing import Final
 _WATCH: Final = """trap '' HUP INT TERM; read -r group && { read -r more; kill -s KILL -- "-$group"; }"""
 
 
-class Leash:
+class Watchdog:
     """A watchdog process that kills a process group when the current process exits.
 
     The watchdog waits on a pipe whose only write end belongs to this process, so the kernel closes the pipe
@@ -33,7 +33,7 @@ class Leash:
         assert self._watcher.stdin is not None
         self._watcher.stdin.write(b"%d\n" % group)
 
-    def let_go(self) -> None:
+    def stop_watching(self) -> None:
         """Stop the watchdog without killing the group.
 
         Call this before reaping the group's leader, after which the group id could be reused.

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-Tell = Callable[[str, int, int], None]  # arguments: current step, amount done, total amount
+ProgressCallback = Callable[[str, int, int], None]  # arguments: current step, amount done, total amount
 
 
-def quietly(what: str, done: int, of: int) -> None:
+def ignore_progress(what: str, done: int, of: int) -> None:
     """Ignore a progress report. This is the default callback."""

@@ -12,9 +12,9 @@ def json_value(text: str) -> Any:
     """
     import json  # imported lazily: a claim does not need it
 
-    from tessera.core.exact_json import refuse_constant
+    from tessera.core.exact_json import reject_constant
 
-    return json.loads(text, parse_constant=refuse_constant)
+    return json.loads(text, parse_constant=reject_constant)
 
 
 def visible(text: str) -> str:

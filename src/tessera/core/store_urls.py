@@ -28,7 +28,7 @@ def is_d1(url: str) -> bool:
     return url.startswith("d1://")
 
 
-def chosen_url(given: Where | None) -> str:
+def resolve_store_url(given: Where | None) -> str:
     """Return the given path or URL, falling back to TESSERA_STORE and then to `./tessera.db`.
 
     Raises `InvalidRequest` if the argument is not a string, a path or None.
@@ -40,19 +40,19 @@ def chosen_url(given: Where | None) -> str:
 
 def file_of(url: Where | None) -> str:
     """Return the path of a SQLite store. Raises `InvalidRequest` for any other type of store."""
-    if is_service(chosen_url(url)):
+    if is_service(resolve_store_url(url)):
         raise InvalidRequest(
             "this operation needs the store's file, but --store or TESSERA_STORE is a service URL: "
             "run it on the service's machine with --store PATH"
         )
-    if is_database(chosen_url(url)):
+    if is_database(resolve_store_url(url)):
         raise InvalidRequest(
             "this operation needs a SQLite store: for PostgreSQL, use pg_dump and pg_restore, "
             "then run `tessera new-epoch`"
         )
-    if is_d1(chosen_url(url)):
+    if is_d1(resolve_store_url(url)):
         raise InvalidRequest("this operation needs a SQLite file and is not available on D1")
-    return path_of(chosen_url(url))
+    return path_of(resolve_store_url(url))
 
 
 def path_of(url: str) -> str:

@@ -81,7 +81,7 @@ def _display_name(encoding: str) -> str:
     return encoding.upper().removesuffix("-SIG")
 
 
-def without_mark(data: bytes) -> bytes:
+def strip_bom(data: bytes) -> bytes:
     """Strip a UTF-8 byte order mark, which JSON parsers may ignore (RFC 8259 §8.1)."""
     return data.removeprefix(codecs.BOM_UTF8)
 

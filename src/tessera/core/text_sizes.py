@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from tessera.core.errors import InvalidRequest
 
 
-def refuse_longer(text: str | None, where: str, bytes_max: int) -> None:
+def check_text_size(text: str | None, where: str, bytes_max: int) -> None:
     """Raise `InvalidRequest` if the text is longer than `bytes_max` bytes. `where` names the field."""
     if text is not None and len(text.encode()) > bytes_max:
         raise InvalidRequest(f"{where}: larger than {bytes_max:,} bytes")

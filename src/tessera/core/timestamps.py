@@ -12,14 +12,14 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 
 
-def rfc3339_once(instant_us: int) -> str:
+def rfc3339_uncached(instant_us: int) -> str:
     """Format a time as an RFC 3339 timestamp in UTC, with six fractional digits. Not cached."""
     seconds, micros = divmod(instant_us, SECOND_US)
     return f"{_second(seconds)}.{str(micros).zfill(6)}Z"
 
 
 # The cached variant. Operations in one transaction format the same times repeatedly.
-rfc3339 = lru_cache(maxsize=4_096)(rfc3339_once)
+rfc3339 = lru_cache(maxsize=4_096)(rfc3339_uncached)
 
 
 def rfc3339_or_none(instant_us: int | None) -> str | None:

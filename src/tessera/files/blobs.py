@@ -6,8 +6,8 @@ from msgspec import Struct
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import CHUNK_BYTES_MAX, SECOND_US, UPLOAD_SECONDS
+from tessera.core.runtime import Runtime
 from tessera.files import stored_blobs
 from tessera.files.models import Blob, BlobRef, Content, GetBlob, PutBlob
 from tessera.files.rows import BlobRow, UploadRow
@@ -45,7 +45,7 @@ def stage_chunk(tx: Transaction, runtime: Runtime, caller: Caller, request: Chun
 
     Raises `Unavailable` if the earlier chunks have expired and been deleted.
     """
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     assert 0 < len(request.bytes) <= CHUNK_BYTES_MAX, "the chunk is empty or too large"
     known: UploadRow | None = None
     if request.upload is not None:
@@ -67,7 +67,7 @@ def stage_chunk(tx: Transaction, runtime: Runtime, caller: Caller, request: Chun
 
 def publish_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: StagedBlob) -> Blob:
     """Atomically publish staged bytes as a blob."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     publication = stored_blobs.prepare(tx, request.staged)
     runtime.reach("publish_blob.read")
 
@@ -87,7 +87,7 @@ def discard_upload(tx: Transaction, runtime: Runtime, caller: Caller, upload: st
 
 def blob_status(tx: Transaction, runtime: Runtime, caller: Caller, request: BlobRef) -> BlobStatus:
     """Check whether a blob is stored and still matches its hash."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     blob: BlobRow | None = tx.one("blob_named", sha256=request.sha256)
     if blob is None:
         return BlobStatus()
@@ -96,12 +96,12 @@ def blob_status(tx: Transaction, runtime: Runtime, caller: Caller, request: Blob
 
 def blob_meta(tx: Transaction, runtime: Runtime, caller: Caller, request: BlobRef) -> Blob:
     """Return a blob's hash and size, without its content."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     blob = stored_blobs.require_blob(tx, request.sha256)
     return Blob(sha256=blob.sha256, size=blob.size)
 
 
 def get_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: GetBlob) -> Content:
     """Return a blob's content, or a byte range of it. The whole blob is verified against its hash first."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     return stored_blobs.content(tx, request.sha256, request.range)

@@ -10,7 +10,7 @@ from tessera.files.rows import BucketRow, ObjectRow
 from tessera.storage.port import Transaction
 
 
-def bucket_known(tx: Transaction, name: str) -> BucketRow:
+def require_bucket(tx: Transaction, name: str) -> BucketRow:
     """Return a bucket by name, or raise `NotFound`."""
     bucket: BucketRow | None = tx.one("bucket_named", name=name)
     if bucket is None:

@@ -13,14 +13,14 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import key_prefixes
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.models import ListNames
 from tessera.core.paging import page_of
-from tessera.core.text_sizes import refuse_longer
+from tessera.core.runtime import Runtime
+from tessera.core.text_sizes import check_text_size
 from tessera.core.timestamps import rfc3339
 from tessera.files import stored_blobs
-from tessera.files.buckets import bucket_known, bucket_model, check_version, object_model, require_version
+from tessera.files.buckets import bucket_model, check_version, object_model, require_bucket, require_version
 from tessera.files.models import (
     BucketConfig,
     BucketInfo,
@@ -50,8 +50,8 @@ class StagedVersion(Struct, frozen=True):
 
 def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: BucketConfig) -> BucketInfo:
     """Create a bucket, or update the description of an existing one."""
-    grants.holds_store(caller)
-    refuse_longer(request.description, "description", DESCRIPTION_BYTES_MAX)
+    grants.require_store_scope(caller)
+    check_text_size(request.description, "description", DESCRIPTION_BYTES_MAX)
     bucket: BucketRow | None = tx.one("bucket_named", name=request.name)
     runtime.reach("define_bucket.read")
     if bucket is not None and request.description in (None, bucket.description):
@@ -70,7 +70,7 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
 
 def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Buckets:
     """List buckets by name, with their object counts and the total size of the latest versions."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     rows = tx.all("buckets_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
     return Buckets(buckets=[bucket_model(row) for row in page], next=after)
@@ -78,15 +78,15 @@ def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListName
 
 def check_put(tx: Transaction, runtime: Runtime, caller: Caller, request: PutObject) -> None:
     """Check that the bucket exists and the expected version matches, before any content is uploaded."""
-    grants.holds_store(caller)
-    check_version(tx, bucket_known(tx, request.bucket), request.key, request.expected_version)
+    grants.require_store_scope(caller)
+    check_version(tx, require_bucket(tx, request.bucket), request.key, request.expected_version)
 
 
 def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: StagedVersion) -> ObjectMeta:
     """Atomically publish staged bytes as an object's next version, if the expected version matches."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     put, staged = request.object, request.staged
-    bucket = bucket_known(tx, put.bucket)
+    bucket = require_bucket(tx, put.bucket)
     head, number = check_version(tx, bucket, put.key, put.expected_version)
     publication = stored_blobs.prepare(tx, staged)
     beginning = index.beginning(tx, publication)
@@ -102,7 +102,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
 
     stored_blobs.publish(tx, caller, publication, stands_alone=False)
     _add_version(tx, bucket.bucket, head, version)
-    index.keep_object(tx, bucket.name, version, beginning)
+    index.index_object(tx, bucket.name, version, beginning)
     data = json_text(
         {"bucket": bucket.name, "key": put.key, "version": version.version, "sha256": staged.sha256}
     )
@@ -113,8 +113,8 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
 
 def object_meta(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectRef) -> ObjectMeta:
     """Return the metadata of an object's latest version, or of the given version."""
-    grants.holds_store(caller)
-    bucket = bucket_known(tx, request.bucket)
+    grants.require_store_scope(caller)
+    bucket = require_bucket(tx, request.bucket)
     return object_model(bucket.name, require_version(tx, bucket, request.key, request.version))
 
 
@@ -123,8 +123,8 @@ def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetOb
 
     The whole content is verified against its hash first.
     """
-    grants.holds_store(caller)
-    bucket = bucket_known(tx, request.bucket)
+    grants.require_store_scope(caller)
+    bucket = require_bucket(tx, request.bucket)
     row = require_version(tx, bucket, request.key, request.version)
     return replace(
         stored_blobs.content(tx, row.sha256, request.range),
@@ -138,8 +138,8 @@ def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetOb
 
 def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: ListObjects) -> Objects:
     """List the latest versions of a bucket's objects by key, optionally filtered by a key prefix."""
-    grants.holds_store(caller)
-    bucket = bucket_known(tx, request.bucket)
+    grants.require_store_scope(caller)
+    bucket = require_bucket(tx, request.bucket)
     rows: list[ObjectRow] = tx.all(
         "objects_page",
         bucket=bucket.bucket,
@@ -152,8 +152,8 @@ def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
 
 def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectVersions) -> Versions:
     """List an object's versions, oldest first."""
-    grants.holds_store(caller)
-    bucket = bucket_known(tx, request.bucket)
+    grants.require_store_scope(caller)
+    bucket = require_bucket(tx, request.bucket)
     require_version(tx, bucket, request.key, None)
     rows: list[ObjectRow] = tx.all(
         "object_versions", bucket=bucket.bucket, key=request.key, after=request.after, limit=request.limit + 1

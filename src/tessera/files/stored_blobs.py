@@ -14,11 +14,11 @@ from msgspec import Struct
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.limits import CHUNKS_PER_SWEEP_MAX
 from tessera.core.loggers import logger
 from tessera.core.names import OCTETS
+from tessera.core.runtime import Runtime
 from tessera.files.byte_ranges import parse_range
 from tessera.files.models import Content
 from tessera.files.rows import BlobRow, ChunkRow, UploadRow

@@ -23,7 +23,7 @@ def hash_of(body: bytes | BinaryIO) -> str | None:
     return hashlib.sha256(body).hexdigest()
 
 
-def takes(body: bytes | BinaryIO) -> Callable[[], bytes | memoryview]:
+def chunk_reader(body: bytes | BinaryIO) -> Callable[[], bytes | memoryview]:
     """Return a function that returns the body's next chunk, or empty bytes at the end."""
     if not isinstance(body, bytes):
         return partial(_read, body)

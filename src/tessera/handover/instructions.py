@@ -6,8 +6,8 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import INSTRUCTIONS_BYTES_MAX
+from tessera.core.runtime import Runtime
 from tessera.handover.models import AskInstructions, QueueInstructions, SetInstructions
 from tessera.queue import handover, tasks
 from tessera.queue.models import Instructions
@@ -23,10 +23,10 @@ def set_instructions(
     Each worker receives the text once, with its next lease. An empty text removes the instructions. Setting
     the same text again has no effect.
     """
-    grants.is_admin(caller)
-    text_sizes.refuse_longer(request.text, "text", INSTRUCTIONS_BYTES_MAX)
-    queue = tasks.queue_known(tx, caller, request.queue)
-    grants.covers_queue(caller, queue.name)
+    grants.require_admin(caller)
+    text_sizes.check_text_size(request.text, "text", INSTRUCTIONS_BYTES_MAX)
+    queue = tasks.get_queue(tx, caller, request.queue)
+    grants.require_queue_access(caller, queue.name)
     kind = request.kind or ""
     rows: list[InstructionsRow] = tx.all("instructions_of", queue=queue.queue, kind=kind)
     before = next((row for row in rows if row.kind == kind), None)
@@ -47,6 +47,6 @@ def instructions(
     tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions
 ) -> QueueInstructions:
     """Get a queue's instructions: first the general ones, then those for individual kinds."""
-    queue = tasks.queue_known(tx, caller, request.queue)
-    grants.covers_queue(caller, queue.name)
+    queue = tasks.get_queue(tx, caller, request.queue)
+    grants.require_queue_access(caller, queue.name)
     return QueueInstructions(handover.all_instructions(tx, queue))

@@ -6,10 +6,10 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import NOTE_BYTES_MAX, NOTES_SHOWN_MAX
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.timestamps import rfc3339
 from tessera.handover.models import AddNote, AskInstructions, ListNotes, Notes
@@ -24,21 +24,21 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
 
     The note is delivered with later leases of that task, or of every task in that queue.
     """
-    text_sizes.refuse_longer(request.text, "text", NOTE_BYTES_MAX)
+    text_sizes.check_text_size(request.text, "text", NOTE_BYTES_MAX)
     if (request.task_id is None) == (request.queue is None):
         raise InvalidRequest("task_id: specify exactly one of task_id and queue")
     serial, worker = None, request.worker
     if request.task_id is not None:
-        task = tasks.known(tx, caller, request.task_id)
+        task = tasks.get_task(tx, caller, request.task_id)
         queue = tasks.queue_of(tx, task)
-        grants.covers_task(caller, queue.name, task.kind)
+        grants.require_task_access(caller, queue.name, task.kind)
         serial = task.serial
         if worker is None and task.state == LEASED and task.key_id == caller.key_id:
             worker = task.worker
     else:
         assert request.queue is not None
-        queue = tasks.queue_known(tx, caller, request.queue)
-        grants.covers_queue(caller, queue.name)
+        queue = tasks.get_queue(tx, caller, request.queue)
+        grants.require_queue_access(caller, queue.name)
     note_id = runtime.new_id("n_")
     runtime.reach("note.read")
 
@@ -52,8 +52,8 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
 
 def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions) -> list[Note]:
     """Return the latest notes on a queue itself, oldest first, for the web UI."""
-    queue = tasks.queue_known(tx, caller, request.queue)
-    grants.covers_queue(caller, queue.name)
+    queue = tasks.get_queue(tx, caller, request.queue)
+    grants.require_queue_access(caller, queue.name)
     rows = tx.all("newest_notes", serials="[]", queue=queue.queue, limit=NOTES_SHOWN_MAX)
     return [handover.note(row) for row in rows]
 
@@ -75,8 +75,8 @@ def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes)
         else:
             rows = tx.all("notes_page_of", queues=queues, **paging)
     else:
-        task = tasks.known(tx, caller, request.task_id)
-        grants.covers_queue(caller, tasks.queue_of(tx, task).name)
+        task = tasks.get_task(tx, caller, request.task_id)
+        grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
         rows = tx.all("notes_of_task", serial=task.serial, after=last, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "note_id")
     return Notes([handover.note(row) for row in page], after)

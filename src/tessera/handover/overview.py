@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import OVERVIEW_CHARS_MAX
+from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, STATES, WAIT_REASONS
 from tessera.core.timestamps import rfc3339
 from tessera.handover.models import ListOverview, Overview, TaskLine
@@ -28,9 +28,9 @@ def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
     It contains the queue's instructions, notes, questions and answers, and the last attempt's progress and
     checkpoint.
     """
-    task = tasks.known(tx, caller, request.task_id)
+    task = tasks.get_task(tx, caller, request.task_id)
     queue = tasks.queue_of(tx, task)
-    grants.covers_queue(caller, queue.name)
+    grants.require_queue_access(caller, queue.name)
     found = task_handover.of_task(tx, queue, task, task_handover.all_instructions(tx, queue, task.kind))
     return found if tasks.shows_brief(caller, task) else task_handover.without_title(found, task)
 

@@ -8,7 +8,6 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import canonical, json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.limits import (
     INPUT_BYTES_MAX,
@@ -18,6 +17,7 @@ from tessera.core.limits import (
 )
 from tessera.core.models import NULL
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
 from tessera.core.timestamps import rfc3339
 from tessera.handover.models import AnswerQuestion, AskQuestion, ListQuestions, QuestionRef, Questions
@@ -33,7 +33,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
 
     Repeating an unanswered question under the same lease returns the original question.
     """
-    text_sizes.refuse_longer(request.question, "question", REASON_BYTES_MAX)
+    text_sizes.check_text_size(request.question, "question", REASON_BYTES_MAX)
     schema = None
     if bytes(request.answer_schema) != bytes(NULL):
         schema = canonical(request.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX)
@@ -83,7 +83,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     """
     document = canonical(request.answer, "answer", INPUT_BYTES_MAX)
     row, task = _get_question(tx, caller, request.question_id)
-    grants.covers_task(caller, row.queue, task.kind)
+    grants.require_task_access(caller, row.queue, task.kind)
     grants.may_start(caller, task.effect)
     question = handover.question(row)
     if question.answered_at is not None:
@@ -118,7 +118,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
 def question(tx: Transaction, runtime: Runtime, caller: Caller, request: QuestionRef) -> Question:
     """Get a question and its answer. `answered_at` is null until it is answered."""
     row, _ = _get_question(tx, caller, request.question_id)
-    grants.covers_queue(caller, row.queue)
+    grants.require_queue_access(caller, row.queue)
     return handover.question(row)
 
 
@@ -132,8 +132,8 @@ def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQu
     last = _get_question(tx, caller, request.after)[0].question if request.after else 0
     paging = dict(after=last, limit=request.limit + 1)
     if request.task_id is not None:
-        task = tasks.known(tx, caller, request.task_id)
-        grants.covers_queue(caller, tasks.queue_of(tx, task).name)
+        task = tasks.get_task(tx, caller, request.task_id)
+        grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
         if request.open:
             of_task = dict(serial=task.serial, timed_out=TIMED_OUT)
             numbers = tx.all("open_question_numbers_page_of_task", **of_task, **paging)
@@ -158,7 +158,7 @@ def _get_question(tx: Transaction, caller: Caller, question_id: str) -> tuple[Qu
         raise NotFound("the question does not exist")
     (row,) = handover.question_rows(tx, [numbered.value])
     task: TaskRow = tx.one("task_numbered", serial=row.serial)
-    if not tasks.in_sight(tx, caller, task):
+    if not tasks.is_visible(tx, caller, task):
         raise NotFound("the question does not exist")
     return row, task
 

@@ -15,7 +15,7 @@ from tessera.core.names import OCTETS
 class BlobMethods:
     """The methods of `Tessera` that store and read bytes."""
 
-    _door: Any
+    _transport: Any
     _all_pages: Callable[[str], list[Any]]
 
     # Blobs
@@ -268,14 +268,14 @@ class BlobMethods:
         return self._call_raw("object_history", bucket=bucket, key=key, limit=limit, after=after)
 
     def _call_raw(self, operation: str, **fields: Any) -> Any:
-        return self._door.call(operation, strict_json(fields))
+        return self._transport.call(operation, strict_json(fields))
 
     def _put(self, operation: str, data: bytes | BinaryIO, **fields: Any) -> Any:
         if isinstance(data, bytearray | memoryview):
             data = bytes(data)
         if not isinstance(data, bytes) and not hasattr(data, "read"):
             raise InvalidRequest("body: expected bytes or a file opened in binary mode")
-        return self._door.call(operation, strict_json(fields), data)
+        return self._transport.call(operation, strict_json(fields), data)
 
 
 def _range(start: int | None, stop: int | None) -> str | None:

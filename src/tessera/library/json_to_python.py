@@ -11,7 +11,7 @@ from msgspec import Raw
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.core.canonical_json import on_new_stack
+from tessera.core.canonical_json import call_on_fresh_stack
 
 _FLAT: Final = frozenset(("str", "int", "float", "bool", "None", "UnsetType", "list[str]"))
 
@@ -23,7 +23,7 @@ def with_values(response: Any) -> Any:
         try:
             return msgspec.json.decode(response)
         except RecursionError:
-            return on_new_stack(msgspec.json.decode, response)
+            return call_on_fresh_stack(msgspec.json.decode, response)
     if kind is list:
         return list(map(with_values, response))
     decoded = {}

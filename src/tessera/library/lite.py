@@ -64,7 +64,7 @@ class LiteMethods:
             role_id=role_id,
             name=name,
             topic_id=topic_id,
-            **_given(lease_seconds=lease_seconds, accounts=accounts),
+            **_without_unset(lease_seconds=lease_seconds, accounts=accounts),
         )
 
     def assign_queue(self, workspace_id: str, queue_id: str) -> models.WorkspaceQueue:
@@ -111,7 +111,7 @@ class LiteMethods:
             "define_agent",
             workspace_id=workspace_id,
             agent_id=agent_id,
-            **_given(role_ids=role_ids, capabilities=capabilities, active=active),
+            **_without_unset(role_ids=role_ids, capabilities=capabilities, active=active),
         )
 
     def define_lite_task(
@@ -328,7 +328,7 @@ class LiteMethods:
         return self._call("recover_claims")
 
 
-def _given(**fields: Any) -> dict[str, Any]:
+def _without_unset(**fields: Any) -> dict[str, Any]:
     """Drop unset fields and convert iterables to lists."""
     return {
         name: list(value) if isinstance(value, Iterable) else value

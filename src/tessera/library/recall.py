@@ -49,7 +49,7 @@ class RecallMethods:
         Raises:
             NotFound: The record or object does not exist.
         """
-        return self._call("noun", home=home, **_halves(ref))
+        return self._call("noun", home=home, **_split_ref(ref))
 
     def read_noun(
         self,
@@ -76,7 +76,9 @@ class RecallMethods:
             NotFound: The record, object or version does not exist.
             InvalidRequest: The object is not text. Use `get_object` to read its bytes.
         """
-        return self._call("read_noun", first=first, length=length, version=version, home=home, **_halves(ref))
+        return self._call(
+            "read_noun", first=first, length=length, version=version, home=home, **_split_ref(ref)
+        )
 
     def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
         """Look up saved advice ("reflexes") and past failures that resemble a planned piece of work.
@@ -92,7 +94,7 @@ class RecallMethods:
         return self._call("match_reflex", query=query, limit=limit)
 
 
-def _halves(ref: str) -> dict[str, str]:
+def _split_ref(ref: str) -> dict[str, str]:
     place, slash, key = str(ref).partition("/")
     if not slash:
         raise InvalidRequest("ref: expected STORE/KEY or BUCKET/KEY, as returned by search_nouns")

@@ -109,12 +109,12 @@ class Tessera(
         Args:
             door: The transport that runs the operations.
         """
-        self._door = door
+        self._transport = door
 
     @property
     def door(self) -> Door:
         """The transport that runs this store's operations."""
-        return self._door
+        return self._transport
 
     def as_key(self, secret: str) -> Tessera:
         """Return a view of this store that has only an API key's permissions.
@@ -127,11 +127,11 @@ class Tessera(
         Returns:
             A store that shares this one's connections. Closing either closes both.
         """
-        return Tessera(self._door.as_key(secret))
+        return Tessera(self._transport.as_key(secret))
 
     def close(self) -> None:
         """Close the store. Every acknowledged write is already durable."""
-        self._door.close()
+        self._transport.close()
 
     def __reduce__(self) -> NoReturn:
         """Prevent copying and pickling, because connections belong to one process."""
@@ -316,7 +316,7 @@ class Tessera(
             if store.task(task_id, wait_seconds=30).state == "done":
                 print(store.results(task_id)[-1].output)
         """
-        return self._call("task", task_id=task_id, wait=wait_seconds, **_if_asked(follow=follow))
+        return self._call("task", task_id=task_id, wait=wait_seconds, **_only_set(follow=follow))
 
     def tasks(
         self,
@@ -431,7 +431,7 @@ class Tessera(
             InvalidState: The task is not dead, another task holds its unique key, or retention has removed an
                 input that it needs.
         """
-        options = _if_asked(downstream=downstream, from_scratch=from_scratch)
+        options = _only_set(downstream=downstream, from_scratch=from_scratch)
         successor = self._call("requeue", task_id=task_id, **options)
         for warning in (successor.warnings or {}).values():
             logger("tessera").warning(warning)
@@ -523,8 +523,8 @@ class Tessera(
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
-            **_one_or_more(queue),
-            **_if_asked(handover=handover),
+            **_queue_field(queue),
+            **_only_set(handover=handover),
         )
 
     def claim_batch(
@@ -609,8 +609,8 @@ class Tessera(
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
-            **_one_or_more(queue),
-            **_if_asked(handover=handover),
+            **_queue_field(queue),
+            **_only_set(handover=handover),
         )
 
     def heartbeat(
@@ -650,7 +650,7 @@ class Tessera(
             progress=progress,
             fraction=fraction,
             checkpoint=checkpoint,
-            **_if_asked(renew=renew),
+            **_only_set(renew=renew),
         )
 
     def submit(
@@ -851,7 +851,7 @@ class Tessera(
             task_id=task_id,
             fencing_token=fencing_token,
             delay_seconds=delay_seconds,
-            **_if_asked(pause_seconds=pause_seconds, resource=resource),
+            **_only_set(pause_seconds=pause_seconds, resource=resource),
         )
 
     def reap(self) -> int:
@@ -991,7 +991,7 @@ class Tessera(
         return self._call("events", after=after, limit=limit).events
 
     def _call(self, operation: str, **fields: Any) -> Any:
-        return with_values(self._door.call(operation, strict_json(fields)))
+        return with_values(self._transport.call(operation, strict_json(fields)))
 
     def _all_pages(self, operation: str) -> list[Any]:
         """Fetch every page of a list operation, whose response field has the operation's name."""
@@ -1008,11 +1008,11 @@ def _listed(items: Iterable[Any] | None) -> Any:
     return list(items) if isinstance(items, Iterable) and not isinstance(items, str) else items
 
 
-def _if_asked(**fields: Any) -> dict[str, Any]:
+def _only_set(**fields: Any) -> dict[str, Any]:
     """Keep only the fields that are set, because an older service rejects fields that it does not know."""
     return {name: value for name, value in fields.items() if value}
 
 
-def _one_or_more(queue: str | Iterable[str]) -> dict[str, Any]:
+def _queue_field(queue: str | Iterable[str]) -> dict[str, Any]:
     """Return the `queue` or `queues` field of a claim request."""
     return {"queue": queue} if isinstance(queue, str) else {"queues": _listed(queue)}

@@ -8,22 +8,26 @@ from typing import Any, Protocol
 
 from tessera import models
 from tessera.core.errors import InvalidRequest
-from tessera.core.progress import Tell, quietly
+from tessera.core.progress import ProgressCallback, ignore_progress
 
 
 class Keeper(Protocol):
     """The maintenance operations that need direct access to the store's file or database."""
 
-    def verify(self, tell: Tell, roots: Sequence[str] = ()) -> models.Verified:
+    def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> models.Verified:
         """Recompute and check all derived data in the store."""
 
-    def backup(self, file: str, *, force: bool, unsound: bool, tell: Tell) -> models.BackedUp:
+    def backup(
+        self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback
+    ) -> models.BackedUp:
         """Write a verified copy of the store."""
 
     def make_topic(self) -> models.MadeTopic:
         """Create a topic for a role on the network that orders lite claims."""
 
-    def verify_topics(self, topic_id: str | None, mirror: str | None, tell: Tell) -> models.TopicsVerified:
+    def verify_topics(
+        self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
+    ) -> models.TopicsVerified:
         """Replay the topics of lite claims from their first message and compare them with the stored
         claims.
         """
@@ -35,9 +39,11 @@ class Keeper(Protocol):
 class MaintenanceMethods:
     """The methods of `Tessera` for verification, backup, export and import."""
 
-    _door: Any
+    _transport: Any
 
-    def verify(self, *, tell: Tell = quietly, roots: Iterable[str] = ()) -> models.Verified:
+    def verify(
+        self, *, tell: ProgressCallback = ignore_progress, roots: Iterable[str] = ()
+    ) -> models.Verified:
         """Check the store's integrity by recomputing receipts, hashes, counts, chains, leases and the event
         log.
 
@@ -57,7 +63,12 @@ class MaintenanceMethods:
         return self._keeper().verify(tell, list(roots))
 
     def backup(
-        self, file: str | PathLike[str], *, force: bool = False, unsound: bool = False, tell: Tell = quietly
+        self,
+        file: str | PathLike[str],
+        *,
+        force: bool = False,
+        unsound: bool = False,
+        tell: ProgressCallback = ignore_progress,
     ) -> models.BackedUp:
         """Write a consistent snapshot of the store to a file, while other processes keep working.
 
@@ -78,7 +89,7 @@ class MaintenanceMethods:
             ScopeDenied: The store was opened with an API key.
             Unavailable: Verification found problems and `unsound` is not set.
         """
-        return self._keeper().backup(fsdecode(file), force=force, unsound=unsound, tell=tell)
+        return self._keeper().backup(fsdecode(file), force=force, unsound=unsound, on_progress=tell)
 
     def export(
         self,
@@ -86,7 +97,7 @@ class MaintenanceMethods:
         *,
         records: bool | None = None,
         blobs: bool | None = None,
-        tell: Tell = quietly,
+        tell: ProgressCallback = ignore_progress,
     ) -> Iterator[dict[str, Any]]:
         """Export the store, or some of its queues, while other processes keep working.
 
@@ -116,7 +127,7 @@ class MaintenanceMethods:
             queues,
             records=is_whole if records is None else records,
             blobs=is_whole if blobs is None else blobs,
-            tell=tell,
+            on_progress=tell,
         )
 
     def import_lines(
@@ -153,7 +164,11 @@ class MaintenanceMethods:
         return self._keeper().make_topic().topic_id
 
     def verify_topics(
-        self, topic_id: str | None = None, *, mirror: str | None = None, tell: Tell = quietly
+        self,
+        topic_id: str | None = None,
+        *,
+        mirror: str | None = None,
+        tell: ProgressCallback = ignore_progress,
     ) -> models.TopicsVerified:
         """Replay the ordered log of lite claims, recomputing hashes and winners and comparing every claim.
 
@@ -172,7 +187,7 @@ class MaintenanceMethods:
         return self._keeper().verify_topics(topic_id, mirror, tell)
 
     def _keeper(self) -> Keeper:
-        keeper = getattr(self._door, "keeper", None)
+        keeper = getattr(self._transport, "keeper", None)
         if keeper is None:
             raise InvalidRequest(
                 "this operation needs direct access to the store; open its file on the store's machine"

@@ -53,7 +53,7 @@ class Capacity:
         self._tx = tx
         self._queue = queue.queue
         self._locking = locking
-        self._may_wait = locking and not tx.settled
+        self._may_wait = locking and not tx.overdue_processed
         self.rules = Rules(tx, queue.queue)
         rows = tx.all("queue_states" if locking else "states_of_queue", queue=queue.queue)
         self.usages: dict[Target, Usage] = {(row.kind, ""): usage_of(tx, self.rules, row) for row in rows}

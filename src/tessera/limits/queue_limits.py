@@ -11,9 +11,9 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.limits import reservations, resources, waiting
 from tessera.limits.resources import TOGETHER
@@ -49,7 +49,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 
     Omit both numbers to remove the limit. A limit applies to new claims only, so existing leases continue.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     _check_single_target(request.kind, request.resource)
     queue = _queue(tx, caller, request.queue)
     kind, resource = request.kind or "", request.resource or ""
@@ -97,16 +97,16 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     Use this when a provider reports a rate limit. Existing leases continue. Only an admin key can shorten a
     pause, or end it with 0. For other keys, a shorter pause has no effect.
     """
-    text_sizes.refuse_longer(request.reason, "reason", REASON_BYTES_MAX)
+    text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     _check_single_target(request.kind, request.resource)
     queue = _queue(tx, caller, request.queue)
     if request.kind is not None:
-        grants.covers_task(caller, queue.name, request.kind)
+        grants.require_task_access(caller, queue.name, request.kind)
     elif caller.kinds is not None and request.resource is None:
         raise Forbidden("the API key is restricted to some kinds and cannot pause the queue: specify a kind")
     check_pause_length(caller, request.seconds)
     if not request.seconds:
-        grants.is_admin(caller)
+        grants.require_admin(caller)
     pauses = planned(
         tx, caller, queue, [(request.kind or "", request.resource or "")], request.seconds, request.reason
     )
@@ -243,8 +243,8 @@ def _used(tx: Transaction, rules: Rules, row: LimitStateRow) -> InUse:
 
 
 def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
-    queue = tasks.queue_known(tx, caller, name)
-    grants.covers_queue(caller, name)
+    queue = tasks.get_queue(tx, caller, name)
+    grants.require_queue_access(caller, name)
     if queue.workspace_id is not None:
         raise Forbidden("limits do not apply to workspace queues, whose tasks are assigned by claim-next")
     return queue

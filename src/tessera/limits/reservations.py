@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import GROUPS_LOOKED_AT_AGAIN, PRIORITY_MAX, SECOND_US
+from tessera.core.limits import GROUPS_RECHECKED, PRIORITY_MAX, SECOND_US
 from tessera.limits import resources
 from tessera.limits.resources import ALONE, INSIDE
 from tessera.limits.rows import LaneRow, NamedRank
@@ -59,7 +59,7 @@ class _Request(Struct, frozen=True):
 class _Lines(Struct, frozen=True):
     queue: int
     resources: str
-    limit: int = GROUPS_LOOKED_AT_AGAIN
+    limit: int = GROUPS_RECHECKED
 
 
 def rank(task: TaskRow) -> str:

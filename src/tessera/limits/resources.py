@@ -21,7 +21,7 @@ INSIDE: Final = "/"
 USED_INSIDE: Final = "~"  # stored as `INSIDE`: an ancestor of a resource that is shared, not locked
 
 
-def kept(uses: Sequence[str], alone: Sequence[str]) -> str | None:
+def encode(uses: Sequence[str], alone: Sequence[str]) -> str | None:
     """Encode shared and exclusive resources for the `uses` column. Return None if there are none."""
     if not uses and not alone:
         return None

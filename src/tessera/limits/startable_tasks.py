@@ -18,8 +18,8 @@ import msgspec
 from msgspec import Struct, structs
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import GROUPS_LOOKED_AT_AGAIN, GROUPS_LOOKED_AT_MORE, NEVER_US, PRIORITY_MAX
+from tessera.core.limits import GROUPS_RECHECKED, GROUPS_RECHECKED_MORE, NEVER_US, PRIORITY_MAX
+from tessera.core.runtime import Runtime
 from tessera.limits import reservations, resources
 from tessera.limits.capacity import QUEUE, Capacity, Hold, used_by
 from tessera.limits.reservations import LAST
@@ -125,7 +125,7 @@ class Reopening(Struct, frozen=True):
     key: str
     rank: str
     lanes: str | None
-    limit: int = GROUPS_LOOKED_AT_AGAIN
+    limit: int = GROUPS_RECHECKED
 
     def write(self, tx: Transaction) -> None:
         """Reopen the groups."""
@@ -445,7 +445,7 @@ class StartableTasks:
             for reopening in self._admitted(name, usage, first, lanes)
         ]
         if admitted:
-            limit = max(GROUPS_LOOKED_AT_MORE, tx.settled)
+            limit = max(GROUPS_RECHECKED_MORE, tx.overdue_processed)
             chosen = admitted[:limit]
             raise Overdue(
                 partial(

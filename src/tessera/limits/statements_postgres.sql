@@ -360,7 +360,7 @@ select k.value as name, (
 from json_array_elements_text(cast(:marked as json)) k (value);
 
 -- name: groups_wrong
--- row: Wrong
+-- row: ProblemRow
 -- List ready tasks that no claim can find, because their group is missing or marked as empty.
 select 'task ' || t.task_id as thing, 'is ready, but cannot be claimed because its task group is missing or marked empty' as says
 from tasks t

@@ -14,7 +14,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from tessera.core.limits import GROUPS_LOOKED_AT_AGAIN
+from tessera.core.limits import GROUPS_RECHECKED
 from tessera.limits import reservations, resources
 from tessera.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
 from tessera.queue.rows import QueueRow
@@ -76,7 +76,7 @@ class Freed(Struct, frozen=True):
     leased: int
     alone: int
     inside: int
-    limit: int = GROUPS_LOOKED_AT_AGAIN
+    limit: int = GROUPS_RECHECKED
 
 
 def unlimited(tx: Transaction, new: Iterable[Using]) -> list[tuple[int, int]]:

@@ -9,8 +9,8 @@ from msgspec import UNSET
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState
+from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, DONE, ENDED
 from tessera.lineage.selection import Selection
 from tessera.lineage.succession import Succession
@@ -25,9 +25,9 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
     The original task stays dead. While the successor is unfinished, requeuing again returns its id and
     creates no new task.
     """
-    grants.is_admin(caller)
-    dead = tasks.known(tx, caller, request.task_id)
-    grants.covers_task(caller, tasks.queue_of(tx, dead).name, dead.kind)
+    grants.require_admin(caller)
+    dead = tasks.get_task(tx, caller, request.task_id)
+    grants.require_task_access(caller, tasks.queue_of(tx, dead).name, dead.kind)
     grants.may_start(caller, dead.effect)
     if dead.state != DEAD:
         raise InvalidState("only a dead task can be requeued")

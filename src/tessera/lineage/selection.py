@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState, TesseraError
+from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATES
 from tessera.lineage.links import Links, Prerequisite, waiters_of
 from tessera.queue import briefs, handover, tasks, titles, unique_tasks
@@ -98,7 +98,7 @@ class Selection:
         is taken.
         """
         source = self.current(task)
-        grants.covers_task(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
+        grants.require_task_access(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
         grants.may_start(self._caller, source.effect)
         brief = self._briefs.get(source.serial)
         if brief is None:

@@ -20,7 +20,7 @@ def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Cl
 
     If the brief has been damaged since the first response, the task's content is left empty.
     """
-    details = brief_details.or_nothing(brief.text)
+    details = brief_details.of_stored_brief(brief.text)
     contents = leases.contents(tx, task, brief)
     proof = proof_of(claim)
     assert task.expires_at is not None

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from tessera.access.guard import Guarded
 from tessera.core.errors import TesseraError, Unauthorized, Unavailable
-from tessera.core.limits import CLAIM_REST_SECONDS, CLAIM_RESTS_MAX, MISSED_RETRY_SECONDS
+from tessera.core.limits import CLAIM_POLL_SECONDS, CLAIM_POLLS_MAX, MISSED_RETRY_SECONDS
+from tessera.lite.idempotency import ClaimRequest, Pending
 from tessera.lite.local_log import LOCAL
 from tessera.lite.models import ClaimAnswer, ClaimNext, ClaimTask, Proof, Rejected
 from tessera.lite.ordered_log import OrderedLog
-from tessera.lite.repeated_requests import ClaimRequest, Pending
 from tessera.lite.reserve_claim import Reserve, Reserved, reserve_claim
 from tessera.lite.settle_claim import Settle, Settled, settle_claim
 from tessera.lite.winner import winner
@@ -41,12 +41,12 @@ def claim_task(request: ClaimTask, log: OrderedLog = LOCAL) -> Operation[ClaimAn
 def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
     tried: tuple[int, ...] = ()
     last: str | None = None
-    for _ in range(CLAIM_RESTS_MAX):
+    for _ in range(CLAIM_POLLS_MAX):
         reserved: Reserved | Pending | ClaimAnswer = yield VerbStep(
             _RESERVE, Reserve(request, tried, last, log.is_local, log.contests)
         )
         if isinstance(reserved, Pending):
-            yield PauseStep(CLAIM_REST_SECONDS)
+            yield PauseStep(CLAIM_POLL_SECONDS)
             continue
         if not isinstance(reserved, Reserved):
             return reserved

@@ -7,10 +7,10 @@ import msgspec
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import canonical
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import IdempotencyConflict, NotFound
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.names import EFFECT_RANK, LITE
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.lite import workspace_views
 from tessera.lite.models import LiteTaskSpec
@@ -30,7 +30,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
     """
     details = msgspec.json.encode(Details(title=request.title, brief=request.brief, input=request.input))
     brief = canonical(details, "", BRIEF_BYTES_MAX)
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     queue = _queue(tx, caller, request)
     known = tasks.named(tx, (request.task_id, *request.depends_on))
     if request.task_id in known:
@@ -73,8 +73,8 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
 def _queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
     """Return the task's queue, after checking that the queue and the role belong to the workspace."""
     workspace_views.require_workspace(tx, caller, request.workspace_id)
-    queue = tasks.queue_known(tx, caller, request.queue_id)
-    grants.covers_task(caller, queue.name, LITE)
+    queue = tasks.get_queue(tx, caller, request.queue_id)
+    grants.require_task_access(caller, queue.name, LITE)
     if queue.workspace_id != request.workspace_id:
         raise NotFound(f"queue {request.queue_id} is not in the workspace: assign it first")
     if tx.one("role_named", workspace_id=request.workspace_id, role_id=request.required_role_id) is None:

@@ -11,8 +11,8 @@ from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.access.key_lookup import digest
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound
+from tessera.core.runtime import Runtime
 from tessera.lite import workspace_views
 from tessera.lite.claim_message import Commitments
 from tessera.lite.local_log import LOCAL
@@ -43,7 +43,7 @@ def define_workspace(
     tx: Transaction, runtime: Runtime, caller: Caller, request: DefineWorkspace
 ) -> Workspace:
     """Create a workspace with a new secret, or rename an existing one."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     before: WorkspaceRow | None = tx.one("workspace_named", workspace_id=request.workspace_id)
     secret, created_at = digest(runtime.token()), tx.now
     if before is not None:
@@ -85,7 +85,7 @@ def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]
 
 def define_role_at(tx: Transaction, runtime: Runtime, caller: Caller, definition: RoleDefinition) -> Role:
     """Create or update a role. This is the transactional step of `define_role`."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     role = _role(tx, caller, definition)
     runtime.reach("define_role.read")
 
@@ -127,10 +127,10 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
 
     The queue must exist and must never have contained a task, because no agent could claim such a task.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
-    queue = tasks.queue_known(tx, caller, request.queue_id)
-    grants.covers_queue(caller, queue.name)
+    queue = tasks.get_queue(tx, caller, request.queue_id)
+    grants.require_queue_access(caller, queue.name)
     assignment = WorkspaceQueue(workspace_id=request.workspace_id, queue_id=queue.name)
     if queue.workspace_id not in (None, request.workspace_id):
         raise InvalidState("the queue belongs to another workspace")
@@ -149,7 +149,7 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
 
 def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineAgent) -> Agent:
     """Create an agent, or update its roles, capabilities or active flag. Its current leases are kept."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     known = {role.role_id for role in tx.all("roles_of", workspace_id=request.workspace_id)}
     for position, role_id in enumerate([] if request.role_ids is UNSET else request.role_ids, 1):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.runtime import Runtime
 from tessera.lite import workspace_views
 from tessera.lite.local_log import LOCAL
 from tessera.lite.models import TopicMessages, TopicRows, WorkspaceRef, WorkspaceSecret
@@ -56,7 +56,7 @@ def workspace_secret(
     Anyone who has the secret can link the hashes to ids, so only the store's owner can read it, on the
     store's machine.
     """
-    grants.is_owner(caller)
+    grants.require_owner(caller)
     workspace = workspace_views.require_workspace(tx, caller, request.workspace_id)
     return WorkspaceSecret(workspace_id=workspace.workspace_id, secret=workspace.secret)
 

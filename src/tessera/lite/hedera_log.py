@@ -14,15 +14,15 @@ from base64 import b64encode
 from collections.abc import Iterator
 from functools import partial
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import (
     APPEND_SECONDS_MAX,
     CONTESTS_PER_CLAIM,
-    MIRROR_LOOK_SECONDS,
+    MIRROR_POLL_SECONDS,
     PAGE_MAX,
     SECOND_US,
 )
+from tessera.core.runtime import Runtime
 from tessera.lite.hedera_mirror import Mirror, rows_of
 from tessera.lite.hedera_network import Network, Outcome, Placed, Signed
 from tessera.lite.models import Proof, TopicMessage
@@ -139,7 +139,7 @@ class HederaLog:
         until_us = self._runtime.elapsed_us() + APPEND_SECONDS_MAX * SECOND_US
         yield
         while self._runtime.elapsed_us() < until_us:
-            self._runtime.sleep(MIRROR_LOOK_SECONDS)
+            self._runtime.sleep(MIRROR_POLL_SECONDS)
             yield
 
 

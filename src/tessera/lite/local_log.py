@@ -15,10 +15,10 @@ from typing import Final
 
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX, ROWS_AT_HAND_MAX
+from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX, ROWS_PER_APPEND_MAX
 from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
 from tessera.lite.models import AppendMessage, Proof, ReadTopic, TopicMessage
 from tessera.lite.ordered_log import AppendResult, check_appendable, wait_for_rows
 from tessera.lite.rows import TopicMessageRow, TopicRow
@@ -129,10 +129,10 @@ class _TopicTail:
         self._before = self._number = head.sequence_number or 0
         self._running_hash, self._consensus_ns = head.running_hash or GENESIS, 0
         wanted = [self._before, *(request.after for request in requests if request.after is not None)]
-        self._loaded_after = max(min(wanted), self._before - ROWS_AT_HAND_MAX)
+        self._loaded_after = max(min(wanted), self._before - ROWS_PER_APPEND_MAX)
         self._rows: list[TopicMessage] = []
         if self._loaded_after < self._before:
-            self._rows += _read(tx, topic_id, self._loaded_after, ROWS_AT_HAND_MAX)
+            self._rows += _read(tx, topic_id, self._loaded_after, ROWS_PER_APPEND_MAX)
 
     def put(self, message: bytes, consensus_ns: int) -> _Placed:
         """Add a message to the topic in memory and return its row."""

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.limits import CLAIM_REST_SECONDS, CLAIM_RESTS_MAX, PAGE_MAX, TOPIC_MESSAGE_BYTES_MAX
+from tessera.core.limits import CLAIM_POLL_SECONDS, CLAIM_POLLS_MAX, PAGE_MAX, TOPIC_MESSAGE_BYTES_MAX
 from tessera.lite.running_hash import entity
 from tessera.storage.operations import Operation, PauseStep
 
@@ -138,9 +138,9 @@ def wait_for_rows(
     log: OrderedLog, topic_id: str, after: int, sequence_number: int
 ) -> Operation[list[TopicMessage] | None]:
     """Poll `rows_through` until the log shows all the messages, or return None on timeout."""
-    for _ in range(CLAIM_RESTS_MAX):
+    for _ in range(CLAIM_POLLS_MAX):
         try:
             return (yield from rows_through(log, topic_id, after, sequence_number))
         except Unavailable:
-            yield PauseStep(CLAIM_REST_SECONDS)
+            yield PauseStep(CLAIM_POLL_SECONDS)
     return None

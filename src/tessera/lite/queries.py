@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.models import ListNames
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.lite import workspace_views
 from tessera.lite.claim_details import proof_of
@@ -18,7 +18,7 @@ from tessera.storage.port import Transaction
 
 def workspaces(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Workspaces:
     """List the workspaces that the caller can see, by id."""
-    visible_id = grants.workspace_in_sight(caller)
+    visible_id = grants.workspace_filter(caller)
     rows = tx.all("workspaces_page", after=request.after or "", only=visible_id, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "workspace_id")
     return Workspaces(workspaces=[workspace_views.workspace_model(row) for row in page], next=after)

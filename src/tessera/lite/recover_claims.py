@@ -11,7 +11,6 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import (
     CLAIM_STEPS_SECONDS,
@@ -20,6 +19,7 @@ from tessera.core.limits import (
     SECOND_US,
 )
 from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
 from tessera.lite.claim_message import decode
 from tessera.lite.eligibility import CLAIM_STATES
 from tessera.lite.local_log import LOCAL
@@ -81,7 +81,7 @@ def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recov
 
 def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> RecoveryWork:
     """Find interrupted claims, and check for expired idempotency records."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     before = tx.now - CLAIM_STEPS_SECONDS * SECOND_US
     claims: list[ClaimRow] = tx.all("claims_left_behind", before=before, limit=CLAIMS_PER_RECOVERY_MAX)
     return RecoveryWork(
@@ -91,7 +91,7 @@ def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, request: Noth
 
 def forget_requests(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> None:
     """Delete a batch of expired idempotency records."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     any_expired = tx.one("request_to_forget", now=tx.now) is not None
     runtime.reach("forget_requests.read")
     if any_expired:

@@ -13,7 +13,6 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.limits import (
     CLAIM_STEPS_SECONDS,
@@ -23,13 +22,14 @@ from tessera.core.limits import (
     SECOND_US,
 )
 from tessera.core.names import EFFECT_RANK, LITE, RUNTIME
+from tessera.core.runtime import Runtime
 from tessera.core.states import READY
 from tessera.core.timestamps import rfc3339
-from tessera.lite import repeated_requests
+from tessera.lite import idempotency
 from tessera.lite.claim_message import Commitments, claim_message
 from tessera.lite.eligibility import RESERVED, eligible_roles, unmet_requirement
+from tessera.lite.idempotency import ClaimRequest, ClaimTarget, Pending
 from tessera.lite.models import ClaimAnswer, ClaimNext, ClaimTask, Missed, NoTasks, Rejected
-from tessera.lite.repeated_requests import ClaimRequest, ClaimTarget, Pending
 from tessera.lite.rows import AgentRow, ClaimRow, RoleRow, WorkspaceRow
 from tessera.lite.workspace_views import names
 from tessera.queue import briefs, overdue, tasks
@@ -82,7 +82,7 @@ def reserve_claim(
     target = _resolve_target(tx, caller, reserve.request)
     if isinstance(target, Rejected):
         return target
-    previous = repeated_requests.previous_response(tx, caller, target, reserve.request, reserve.last)
+    previous = idempotency.previous_response(tx, caller, target, reserve.request, reserve.last)
     if previous is not None:
         return previous
     decided = _decide(tx, runtime, caller, target, reserve)
@@ -90,10 +90,10 @@ def reserve_claim(
 
     if isinstance(decided, Reserved):
         until = tx.now + CLAIM_STEPS_SECONDS * SECOND_US
-        repeated_requests.save_request(tx, target, reserve.request, until, claim_id=decided.claim.claim_id)
+        idempotency.save_request(tx, target, reserve.request, until, claim_id=decided.claim.claim_id)
         tx.save("reserve_claim", decided.claim)
     else:
-        repeated_requests.save_response(tx, target, reserve.request, decided)
+        idempotency.save_response(tx, target, reserve.request, decided)
     runtime.reach("reserve_claim.written")
     return decided
 
@@ -105,7 +105,7 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
     task: TaskRow | None = None
     queue: QueueRow | None
     if isinstance(request, ClaimTask):
-        task = tasks.known(tx, caller, request.task_id)
+        task = tasks.get_task(tx, caller, request.task_id)
         queue = tasks.queue_of(tx, task)
         if queue.workspace_id is None:
             raise NotFound("the task does not exist")
@@ -139,7 +139,7 @@ def _decide(
     roles = eligible_roles(names(agent.role_ids), reserve.request.role_ids)
     if not roles:
         return Rejected("role_not_assigned", retryable=False)
-    overdue.settled(tx, target.queue)
+    overdue.require_none(tx, target.queue)
     if len(reserve.tried) >= (reserve.contests if isinstance(reserve.request, ClaimNext) else 1):
         return _no_task(tx, target, reserve)
     task = _candidate(tx, target, agent, roles, reserve)
@@ -220,7 +220,7 @@ def _build_claim(
         raise Unavailable(_OTHER_LOG, definite=True)
     token = task.fencing_token + 1
     lease_seconds = request.lease_seconds or role.lease_seconds or target.queue.lease_seconds
-    claim_id, key_sha256 = runtime.new_id("clm_"), repeated_requests.key_hash(request)
+    claim_id, key_sha256 = runtime.new_id("clm_"), idempotency.key_hash(request)
     message = claim_message(
         commitments,
         claim_id=claim_id,

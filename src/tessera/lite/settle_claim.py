@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from tessera.access import key_lookup
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import CLAIM_REPLAY_SECONDS, SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.core.states import READY
 from tessera.lite.claim_details import claimed
 from tessera.lite.eligibility import CLAIMED, MISSED, RESERVED, VOID

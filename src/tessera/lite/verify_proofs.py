@@ -11,10 +11,10 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
 from tessera.lite.message_chain import Chain
 from tessera.lite.models import TopicMessage
 from tessera.lite.ordered_log import OrderedLog
@@ -123,13 +123,13 @@ def _chain(topic_id: str, start: VerifiedPlace | None) -> Chain:
 
 def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[str]:
     """List the topics that have pending proofs."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     return [row.value for row in tx.all("topics_pending")]
 
 
 def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
     """Return a topic's next pending proofs, and the position from which to verify them."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)
     if not proofs:
         return PendingProofs([], None)
@@ -140,7 +140,7 @@ def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: P
 
 def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: list[VerifiedProof]) -> None:
     """Mark proofs as verified, skipping any that another process has already marked."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     new = [
         proof for proof in request if tx.one("claim_named", claim_id=proof.claim_id).proof_status == "pending"
     ]

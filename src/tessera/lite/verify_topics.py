@@ -11,10 +11,10 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX
-from tessera.core.progress import Tell
+from tessera.core.progress import ProgressCallback
+from tessera.core.runtime import Runtime
 from tessera.lite.models import TopicsVerified, TopicVerified
 from tessera.lite.ordered_log import OrderedLog
 from tessera.lite.rows import PlacedClaim, RoleTopic, TopicRow
@@ -46,7 +46,9 @@ class LocatedTopic(Struct, frozen=True):
     is_local: bool
 
 
-def verify_topics(topic_id: str | None, log: OrderedLog, progress: Tell) -> Operation[TopicsVerified]:
+def verify_topics(
+    topic_id: str | None, log: OrderedLog, progress: ProgressCallback
+) -> Operation[TopicsVerified]:
     """Verify one topic, or those of all roles, from the first message.
 
     Recomputes the running hashes and winners and compares them with the stored claims. Local topics are
@@ -80,7 +82,7 @@ def _unread(topic: RoleTopic) -> TopicVerified:
     )
 
 
-def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: Tell) -> Operation[TopicVerified]:
+def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback) -> Operation[TopicVerified]:
     trusted = names(topic.accounts) or [(yield from log.payer())]
     check, compared, unseen, finding = TopicCheck(topic.topic_id, trusted), 0, 0, None
     last: int = yield ReadStep(_LAST, topic.topic_id)
@@ -136,7 +138,7 @@ def topics_to_verify(
     tx: Transaction, runtime: Runtime, caller: Caller, request: str | None
 ) -> list[LocatedTopic]:
     """Return the topics of all roles, or only the given topic, and whether each is local."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     topics: list[RoleTopic] = tx.all("topics_of_roles", topic_id=request)
     return [
         LocatedTopic(topic, is_local_topic(tx, topic.workspace_id, topic.role_id, topic.topic_id))
@@ -146,14 +148,14 @@ def topics_to_verify(
 
 def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> TopicRow:
     """Return the head of a topic in the local log."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     head: TopicRow = tx.one("topic_head", topic_id=request)
     return head
 
 
 def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
     """Return the highest sequence number in a topic that any claim refers to, or 0."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     number: int = tx.one("last_place", topic_id=request).value
     return number
 
@@ -162,7 +164,7 @@ def claims_placed(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SequenceRange
 ) -> list[PlacedClaim]:
     """List the claims in a range of a topic, with the values needed to rebuild their messages."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     return tx.all(
         "claims_placed",
         topic_id=request.topic_id,
@@ -174,7 +176,7 @@ def claims_placed(
 
 def claims_known(tx: Transaction, runtime: Runtime, caller: Caller, request: list[str]) -> set[str]:
     """Return those of the given claim ids that exist."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     return {row.value for row in tx.all("claims_known", claim_ids=json_text(request))}
 
 

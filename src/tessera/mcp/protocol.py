@@ -17,7 +17,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from tessera.core.decoding_errors import lone_surrogate
 from tessera.core.names import VERSION
-from tessera.core.text_decoding import without_mark
+from tessera.core.text_decoding import strip_bom
 
 STATELESS: Final = ("2026-07-28",)
 HANDSHAKE: Final = ("2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05")  # newest first
@@ -117,7 +117,7 @@ Call = Callable[[str, dict[str, Any]], Awaitable[Result]]  # takes a tool's name
 def read(body: bytes) -> Message:
     """Parse a JSON-RPC message. Raise `Fault` if it is invalid."""
     try:
-        return msgspec.json.decode(without_mark(body), type=Message)
+        return msgspec.json.decode(strip_bom(body), type=Message)
     except msgspec.ValidationError as error:
         raise Fault(INVALID_REQUEST, "the body must be one JSON-RPC request or notification") from error
     except RecursionError as error:

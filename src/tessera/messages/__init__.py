@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.messages.addresses import AgentId
 from tessera.messages.mail import Mail, Message
 

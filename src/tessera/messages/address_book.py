@@ -7,12 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound
+from tessera.core.runtime import Runtime
 from tessera.messages import addresses, agents, file_lock, legacy_identities
 from tessera.messages.agents import Book, Subject
+from tessera.messages.directories import Directory, make_path
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.folders import Folder, make_path
 
 RESOURCES: Final = "resources"
 INBOX: Final = "inbox"
@@ -27,7 +27,7 @@ class Catalog:
         self.path = str(path)
         self.runtime = runtime
         try:
-            self._root: Folder | None = Folder.open(self.path, runtime.token)
+            self._root: Directory | None = Directory.open(self.path, runtime.token)
         except FileNotFoundError:
             self._root = None
         except OSError as error:
@@ -46,7 +46,7 @@ class Catalog:
             self._root = None
 
     @property
-    def root(self) -> Folder:
+    def root(self) -> Directory:
         """The catalog directory. Raises `NotFound` if it does not exist."""
         if self._root is None:
             raise NotFound(
@@ -54,11 +54,11 @@ class Catalog:
             )
         return self._root
 
-    def make(self) -> Folder:
+    def make(self) -> Directory:
         """Return the catalog directory, creating it with owner-only permissions if it is missing."""
         make_path(self.path, 0o700)
         if self._root is None:
-            self._root = Folder.open(self.path, self.runtime.token)
+            self._root = Directory.open(self.path, self.runtime.token)
         return self._root
 
     def book(self) -> Book:
@@ -82,7 +82,7 @@ class Catalog:
         """Return the legacy identities that refer to more than one agent."""
         return legacy_identities.read(self.root)
 
-    def directory(self, subject: Subject, temps: Callable[[], str] | None = None) -> Folder:
+    def directory(self, subject: Subject, temps: Callable[[], str] | None = None) -> Directory:
         """Open an agent's directory without following symlinks. Raises `OSError`."""
         with self.root.sub(agents.AGENTS) as all_hosts, all_hosts.sub(subject.host_folder) as host:
             return host.sub(subject.folder, temps)

@@ -11,8 +11,8 @@ from msgspec import Struct
 
 from tessera.core.text_decoding import decoded
 from tessera.messages import ledger_documents, naming
+from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.folders import Folder
 
 DECLARATION: Final = "agent.json"
 AGENTS: Final = "agents"
@@ -108,7 +108,7 @@ def declaration(agent: Agent) -> bytes:
     return msgspec.json.format(msgspec.json.encode(agent), indent=2) + b"\n"
 
 
-def read_book(root: Folder) -> Book:
+def read_book(root: Directory) -> Book:
     """Read all agents of a catalog. Invalid declarations are reported in `Book.faults` and skipped."""
     book = Book()
     for host_folder, folder, opened in _agent_directories(root, book):
@@ -125,7 +125,7 @@ def read_book(root: Folder) -> Book:
     return book
 
 
-def _agent_directories(root: Folder, book: Book) -> Iterator[tuple[str, str, Folder]]:
+def _agent_directories(root: Directory, book: Book) -> Iterator[tuple[str, str, Directory]]:
     """Open and yield each directory that could hold an agent. Symlinks are skipped."""
     agents = root.sub_or_none(AGENTS)
     if agents is None:

@@ -12,8 +12,8 @@ from tessera.core.errors import InvalidRequest, InvalidState, Unavailable
 from tessera.messages import addresses, agents, file_lock, legacy_identities, naming
 from tessera.messages.address_book import Catalog
 from tessera.messages.agents import Agent, Book, Subject
+from tessera.messages.directories import Directory
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged
-from tessera.messages.folders import Folder
 from tessera.messages.mailboxes import Boxes
 
 _DIRECTORIES_MAX: Final = 1_000  # Per host and address.
@@ -117,7 +117,7 @@ def split(bus_address: str) -> tuple[str, str]:
 
 
 @contextmanager
-def _locked(catalog: Catalog) -> Iterator[tuple[Folder, Book]]:
+def _locked(catalog: Catalog) -> Iterator[tuple[Directory, Book]]:
     """Lock the catalog exclusively and yield its directory and agents."""
     try:
         root = catalog.make()

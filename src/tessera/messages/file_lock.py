@@ -10,12 +10,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.file_lock import try_lock
 from tessera.core.limits import LEDGER_LOCK_SECONDS_MAX, SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.folders import Folder
 
 NAME: Final = ".lock"
 _PAUSE_SECONDS: Final = (0.001, 0.02)  # Range of the random delay between attempts.
@@ -25,7 +25,7 @@ _OPEN: Final = os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
 
 @contextmanager
 def exclusive(
-    directory: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
+    directory: Directory, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
 ) -> Iterator[None]:
     """Hold a directory's lock exclusively. The lock file is created if missing and is never removed.
 
@@ -40,7 +40,9 @@ def exclusive(
 
 
 @contextmanager
-def shared(directory: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX) -> Iterator[bool]:
+def shared(
+    directory: Directory, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
+) -> Iterator[bool]:
     """Hold a directory's lock in shared mode and yield True.
 
     Readers never create files, so this yields False without locking if the lock file does not exist. Raises
@@ -57,7 +59,7 @@ def shared(directory: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SEC
         os.close(fd)
 
 
-def _acquire(directory: Folder, flags: int, runtime: Runtime, seconds: float) -> int:
+def _acquire(directory: Directory, flags: int, runtime: Runtime, seconds: float) -> int:
     """Lock the current lock file and return its descriptor, retrying if the file is replaced."""
     deadline_us = runtime.elapsed_us() + int(seconds * SECOND_US)
     while True:
@@ -75,7 +77,7 @@ def _acquire(directory: Folder, flags: int, runtime: Runtime, seconds: float) ->
         os.close(fd)  # The lock file was replaced, so lock the new one.
 
 
-def _wait(fd: int, directory: Folder, shared: bool, runtime: Runtime, deadline_us: int) -> None:
+def _wait(fd: int, directory: Directory, shared: bool, runtime: Runtime, deadline_us: int) -> None:
     while not try_lock(fd, shared=shared):
         left_us = deadline_us - runtime.elapsed_us()
         if left_us <= 0:
@@ -86,7 +88,7 @@ def _wait(fd: int, directory: Folder, shared: bool, runtime: Runtime, deadline_u
         runtime.sleep(runtime.uniform(*_PAUSE_SECONDS) * max(_PAUSE_FACTOR_MIN, share))
 
 
-def _is_current(directory: Folder, inode: int) -> bool:
+def _is_current(directory: Directory, inode: int) -> bool:
     try:
         return os.stat(NAME, dir_fd=directory.fd, follow_symlinks=False).st_ino == inode
     except FileNotFoundError:

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.messages import ledger_documents, naming
+from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.folders import Folder
 from tessera.messages.ledger_documents import Active, Index, Node, Receipt, Record
 
 INDEX: Final = "index.json"
@@ -50,9 +50,9 @@ class Intent:
 class Ledger:
     """A sender's ledger. Subdirectories of `sent` are opened lazily and created only by writers."""
 
-    def __init__(self, sent: Folder) -> None:
+    def __init__(self, sent: Directory) -> None:
         self.sent = sent
-        self._open: dict[str, Folder] = {}
+        self._open: dict[str, Directory] = {}
         self._stack = ExitStack()
 
     def __enter__(self) -> Ledger:
@@ -67,7 +67,7 @@ class Ledger:
             if name not in self._open:
                 self._open[name] = self._stack.enter_context(self.sent.make_sub(name))
 
-    def directory(self, name: str) -> Folder | None:
+    def directory(self, name: str) -> Directory | None:
         """Return a subdirectory, or None if it does not exist yet. Raises `OSError`."""
         if name not in self._open:
             directory = self.sent.sub_or_none(name)
@@ -76,7 +76,7 @@ class Ledger:
             self._open[name] = self._stack.enter_context(directory)
         return self._open[name]
 
-    def made(self, name: str) -> Folder:
+    def made(self, name: str) -> Directory:
         """Return a subdirectory that an earlier call to `make` opened."""
         return self._open[name]
 

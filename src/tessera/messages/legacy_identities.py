@@ -14,8 +14,8 @@ import msgspec
 from msgspec import Struct
 
 from tessera.messages import ledger_documents, naming
+from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.folders import Folder
 
 CONTROL: Final = ".st2"  # The catalog's metadata directory.
 COLLISIONS: Final = "legacy-id-collisions.json"
@@ -87,7 +87,7 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
     return Party(kind, value if owner is None else owner, owner)
 
 
-def read(root: Folder) -> Contested:
+def read(root: Directory) -> Contested:
     """Read the reassigned legacy identities from both metadata files.
 
     A missing file counts as empty. An unreadable or invalid file raises `LedgerDamaged`.
@@ -126,7 +126,7 @@ def encode(contested: Contested) -> bytes:
     return msgspec.json.encode(Collisions(COLLISIONS_SCHEMA, entries))
 
 
-def _parsed(control: Folder, name: str, kind: type[Any]) -> Any:
+def _parsed(control: Directory, name: str, kind: type[Any]) -> Any:
     raw = control.read_or_none(name)
     if raw is None:
         return None

@@ -11,8 +11,8 @@ from typing import TypeAlias
 
 from msgspec import UNSET, UnsetType
 
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import NotFound
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.messages import (
     abandon,
     addresses,

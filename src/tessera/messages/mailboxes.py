@@ -9,20 +9,20 @@ from contextlib import ExitStack
 from tessera.core.errors import NotFound
 from tessera.messages import message_text, naming
 from tessera.messages.address_book import ARCHIVE, INBOX, RESOURCES
+from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged, MessageCollision
-from tessera.messages.folders import Folder
 
 
 class Boxes:
     """An agent's open inbox and archive. A missing directory is treated as empty."""
 
-    def __init__(self, inbox: Folder | None, archive: Folder | None, stack: ExitStack) -> None:
+    def __init__(self, inbox: Directory | None, archive: Directory | None, stack: ExitStack) -> None:
         self.inbox = inbox
         self.archive = archive
         self._stack = stack
 
     @classmethod
-    def open(cls, home: Folder) -> Boxes:
+    def open(cls, home: Directory) -> Boxes:
         """Open the mailboxes in an agent's directory. Raises `OSError`."""
         with ExitStack() as stack:
             resources = home.sub_or_none(RESOURCES)
@@ -36,7 +36,7 @@ class Boxes:
             return cls(boxes[0], boxes[1], stack.pop_all())
 
     @classmethod
-    def make(cls, home: Folder, *, sync: bool = False) -> Boxes:
+    def make(cls, home: Directory, *, sync: bool = False) -> Boxes:
         """Open the mailboxes in an agent's directory, creating them if missing. Raises `OSError`."""
         with home.make_sub(RESOURCES, sync=sync) as resources, ExitStack() as stack:
             inbox, archive = (

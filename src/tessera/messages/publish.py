@@ -13,11 +13,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.core.states import NEW, PUBLICATION, PUBLISHED
 from tessera.messages import ledger_documents
+from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.folders import Folder
 from tessera.messages.ledger import (
     ACTIVE,
     COMMITS,
@@ -158,7 +158,7 @@ def run_steps(publication: Publication, runtime: Runtime, state: str | None = NE
         state = after
 
 
-def _ensure_file(directory: Folder, name: str, document: Document, collision: str) -> None:
+def _ensure_file(directory: Directory, name: str, document: Document, collision: str) -> None:
     """Durably create a file with this document, or verify and sync an existing identical one."""
     content = ledger_documents.canonical_bytes(document)
     try:

@@ -12,8 +12,8 @@ from typing import Final
 from tessera.messages import file_lock, ledger_documents
 from tessera.messages.address_book import RESOURCES, SENT, Catalog
 from tessera.messages.agents import Subject
+from tessera.messages.directories import Directory
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.folders import Folder
 from tessera.messages.json_rows import Coverage, Partial, Since, Unavailable
 from tessera.messages.ledger import (
     COMMITS,
@@ -64,7 +64,7 @@ def read(catalog: Catalog, subject: Subject) -> History:
         raise LedgerDamaged(detail) from error
 
 
-def _read_home(catalog: Catalog, home: Folder) -> History:
+def _read_home(catalog: Catalog, home: Directory) -> History:
     resources = home.sub_or_none(RESOURCES)
     if resources is None:
         return History(Unavailable())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.messages import ledger_documents, publish
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.ledger import COMMITS, INDEX, KEYS, MESSAGES, PENDING, Intent, Ledger, require_newest

@@ -21,6 +21,6 @@ def of_brief(brief: str, place: str) -> Details:
         raise InvalidRequest(detail[:DETAIL_CHARS_MAX]) from error
 
 
-def or_nothing(brief: str) -> Details:
+def of_stored_brief(brief: str) -> Details:
     """Parse a stored workspace brief. Return empty details if the brief is corrupt (`null`)."""
     return Details(title="", brief="") if brief == "null" else msgspec.json.decode(brief, type=Details)

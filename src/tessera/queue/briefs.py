@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from msgspec import Raw, Struct
 
 from tessera.core.canonical_json import canonical, json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX
+from tessera.core.runtime import Runtime
 from tessera.queue.rows import BriefRow, ReadyRow, TaskRow
 from tessera.storage.port import Transaction
 

@@ -11,9 +11,9 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState
 from tessera.core.limits import REASON_BYTES_MAX
+from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATES
 from tessera.limits import reservations, task_groups
 from tessera.queue import cancelled_jobs, dependencies, tasks, transitions
@@ -38,17 +38,17 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
 
     Tasks that depend on a cancelled task treat it as finished. Running model jobs are asked to stop.
     """
-    text_sizes.refuse_longer(request.reason, "reason", REASON_BYTES_MAX)
-    task = tasks.known(tx, caller, request.task_id)
-    grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
-    grants.holds_effect(caller, task.effect)
+    text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
+    task = tasks.get_task(tx, caller, request.task_id)
+    grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
+    grants.require_effect_class(caller, task.effect)
     if task.state in ENDED:
         raise InvalidState(f"the task is already {STATES[task.state]}")
     planned = plan_cancellation(tx, [task])
     view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, request.reason))
     runtime.reach("cancel.read")
 
-    carry_out(tx, planned, request.reason, caller.key_id)
+    write_cancellation(tx, planned, request.reason, caller.key_id)
     runtime.reach("cancel.written")
     return view
 
@@ -71,7 +71,7 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     return Cancellation(roots, under, family, waiters, cancelled_jobs.running(tx, ever_leased))
 
 
-def carry_out(
+def write_cancellation(
     tx: Transaction, planned: Cancellation, reason: str, key_id: str | None, **data: object
 ) -> None:
     """Write a planned cancellation."""
@@ -79,7 +79,7 @@ def carry_out(
         tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
             _cancel_under(tx, key_id, planned.under[row.serial], reason, root=row.task_id)
-    cancelled_jobs.ask_to_stop(tx, planned.running, planned.family, key_id)
+    cancelled_jobs.request_stop(tx, planned.running, planned.family, key_id)
     dependencies.release(tx, planned.waiters)
 
 

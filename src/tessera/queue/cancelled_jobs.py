@@ -1,6 +1,6 @@
 """Ask a task's model jobs to stop when its lease ends.
 
-Operations read before they write, so call `running` in the read phase and `ask_to_stop` in the write phase.
+Operations read before they write, so call `running` in the read phase and `request_stop` in the write phase.
 
 Why: docs/decisions/leases-and-claims.md#model-jobs
 """
@@ -28,7 +28,7 @@ def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
     return {job.serial: jobs} if jobs else {}
 
 
-def ask_to_stop(
+def request_stop(
     tx: Transaction, jobs: Mapping[int, int], tasks: Mapping[int, TaskRow | Descendant], key_id: str | None
 ) -> None:
     """Mark the tasks' running jobs as `cancel_requested`.

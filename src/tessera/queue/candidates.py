@@ -118,9 +118,9 @@ class CandidateTasks(Struct):
             return limit
         if not self._demands:
             for other_caller, other in self.requests:
-                signature = similar_claims.looks(other_caller, other)
+                signature = similar_claims.signature(other_caller, other)
                 self._demands[signature] = self._demands.get(signature, 0) + similar_claims.limit(other)
-        return self._demands[similar_claims.looks(caller, request)]
+        return self._demands[similar_claims.signature(caller, request)]
 
     def _first_within_limits(
         self, queue: QueueRow, filters: Filters, limit: int, demand: int

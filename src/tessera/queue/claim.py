@@ -12,11 +12,11 @@ from msgspec import Struct, field, structs
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core.batch_outcomes import result_or_error
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
-from tessera.core.many_callers import refusal_or
+from tessera.core.runtime import Runtime
 from tessera.limits.startable_tasks import Filters
 from tessera.queue import (
     briefs,
@@ -95,7 +95,7 @@ def lease_tasks(
     """Process claims in order. Each gets the result or error that it would get in its own transaction."""
     capacity, assignments = LimitCapacity(tx), Assignments()
     group = _ClaimGroup(schedules, CandidateTasks(tx, requests, capacity), assignments)
-    outcomes = [refusal_or(_decide, tx, runtime, caller, request, group) for caller, request in requests]
+    outcomes = [result_or_error(_decide, tx, runtime, caller, request, group) for caller, request in requests]
     runtime.reach("claim.read")
 
     if assignments.all:
@@ -145,13 +145,13 @@ def _checked_sources(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Claim, schedules: ScheduleHooks
 ) -> Sources:
     """Check a claim's permissions, and raise `Overdue` if one of its queues has overdue work."""
-    queues = [tasks.queue_known(tx, caller, name) for name in _queue_names(request)]
+    queues = [tasks.get_queue(tx, caller, name) for name in _queue_names(request)]
     for queue in queues:
-        grants.covers_queue(caller, queue.name)
-        grants.claims_directly(queue.workspace_id)
+        grants.require_queue_access(caller, queue.name)
+        grants.reject_workspace_queue(queue.workspace_id)
     kinds, effects = grants.may_claim(caller, request)
     for queue in queues:
-        overdue.settled(tx, queue)
+        overdue.require_none(tx, queue)
         schedules.require_current(tx, runtime, queue.queue)
     return queues, (_json_or_none(kinds), _json_or_none(effects))
 

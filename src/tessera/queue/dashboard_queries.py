@@ -11,18 +11,18 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text, receipt_hash
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import (
     EVENTS_SEARCHED_MAX,
     EVENTS_SHOWN_MAX,
-    GAPS_PASSED_MAX,
+    GAPS_SKIPPED_MAX,
     PARKED_SHOWN_MAX,
     RELATIVES_MAX,
     RESULTS_SHOWN_MAX,
 )
 from tessera.core.models import Nothing
 from tessera.core.names import ADMIN_EFFECTS, EFFECT_RANK
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339_or_none
 from tessera.queue import queries, stored_results
 from tessera.queue import tasks as task_rows
@@ -87,7 +87,7 @@ class Family(Struct, frozen=True):
     whole: bool
 
 
-class Story(Struct, frozen=True):
+class TaskPage(Struct, frozen=True):
     """The data for a task's detail page.
 
     Only the latest inputs and results are included, and `earlier` counts the omitted results. Events are
@@ -104,7 +104,7 @@ class Story(Struct, frozen=True):
     next: int | None
 
 
-class AskStory(Struct, frozen=True):
+class TaskPageRequest(Struct, frozen=True):
     """A request for a task's detail page. `since` is an event cursor, or None to start at the beginning."""
 
     task_id: str
@@ -113,14 +113,14 @@ class AskStory(Struct, frozen=True):
 
 def every_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[QueueConfig]:
     """Return the settings of every queue visible to the caller, sorted by name and not paginated."""
-    return [shown(row) for row in task_rows.queues_in_sight(tx, caller)]
+    return [shown(row) for row in task_rows.visible_queues(tx, caller)]
 
 
 def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked) -> ParkedTasks:
     """List the parked tasks that the caller is allowed to resume."""
     queues = task_rows.covered(tx, caller, request.queue)
     if queues is None:
-        queues = json_text([row.queue for row in task_rows.queues_in_sight(tx, caller)])
+        queues = json_text([row.queue for row in task_rows.visible_queues(tx, caller)])
     effects = caller.effects
     if not caller.admin:
         effects = (frozenset(EFFECT_RANK.values()) if effects is None else effects) - ADMIN_EFFECTS
@@ -138,8 +138,8 @@ def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked
 
 def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> ParkedTask:
     """Return one parked task. Raise the same errors that `resume` would raise for this caller."""
-    task = task_rows.known(tx, caller, request.task_id)
-    grants.covers_task(caller, task_rows.queue_of(tx, task).name, task.kind)
+    task = task_rows.get_task(tx, caller, request.task_id)
+    grants.require_task_access(caller, task_rows.queue_of(tx, task).name, task.kind)
     grants.may_start(caller, task.effect)
     require_parked(tx, task)
     grants.may_resume(caller, task.parked_by)
@@ -157,13 +157,13 @@ def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Task
     )
 
 
-def story(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStory) -> Story:
+def story(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskPageRequest) -> TaskPage:
     """Return the data for a task's detail page. The API key must have access to the task's queue."""
     view = queries.task(tx, runtime, caller, AskTask(task_id=request.task_id))
-    task = task_rows.known(tx, caller, request.task_id)
+    task = task_rows.get_task(tx, caller, request.task_id)
     results = queries.results(tx, runtime, caller, TaskRef(task_id=request.task_id)).results
     events, after = _task_events(tx, runtime, caller, task, request.since)
-    return Story(
+    return TaskPage(
         view=view,
         holder=None if view.worker is None else Holder(task.key_id, rfc3339_or_none(task.hard_expires_at)),
         inputs=tx.all("inputs_of", serial=task.serial)[-RESULTS_SHOWN_MAX:],
@@ -197,9 +197,9 @@ def _task_events(
     leaves in the sequence numbers.
     """
     last = tx.one("last_seq").value or 0
-    first = first_line_at(tx, task.created_at, last) if since is None else since
+    first = first_event_at(tx, task.created_at, last) if since is None else since
     rows: list[EventRow] = []
-    for _ in range(GAPS_PASSED_MAX):
+    for _ in range(GAPS_SKIPPED_MAX):
         until = first + EVENTS_SEARCHED_MAX
         rows += tx.all(
             "events_of_task", first=first, until=until, task_id=task.task_id, limit=EVENTS_SHOWN_MAX + 1
@@ -207,20 +207,20 @@ def _task_events(
         events = [queries.event(row) for row in rows[:EVENTS_SHOWN_MAX]]
         if len(rows) > EVENTS_SHOWN_MAX:
             return events, rows[EVENTS_SHOWN_MAX].seq
-        following = next_line(tx, until)
+        following = next_event_seq(tx, until)
         if following is None or following == until:
             return events, following
         first = following
     return events, first
 
 
-def next_line(tx: Transaction, seq: int) -> int | None:
+def next_event_seq(tx: Transaction, seq: int) -> int | None:
     """Return the first existing event sequence number at or after `seq`, or None if there is none."""
     mark: EventMark | None = tx.one("event_from", seq=seq)
     return None if mark is None else mark.seq
 
 
-def first_line_at(tx: Transaction, instant: int, last: int) -> int:
+def first_event_at(tx: Transaction, instant: int, last: int) -> int:
     """Return the sequence number of the first event at or after a time.
 
     Event times never decrease, so a binary search works.

@@ -7,7 +7,7 @@ from msgspec.structs import asdict
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.queue import tasks
 from tessera.queue.models import DefineQueue, QueueConfig, QueueRef
 from tessera.queue.rows import QueueRow
@@ -31,8 +31,8 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 
     Live leases keep their hard deadline.
     """
-    grants.is_admin(caller)
-    grants.covers_queue(caller, request.name)
+    grants.require_admin(caller)
+    grants.require_queue_access(caller, request.name)
     queue: QueueRow | None = tx.one("queue_named", name=request.name)
     number = tx.one("next_queue").value if queue is None else queue.queue
     before = DEFAULTS if queue is None else shown(queue)
@@ -74,9 +74,9 @@ def shown(queue: QueueRow) -> QueueConfig:
 
 
 def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *, paused: bool) -> QueueConfig:
-    grants.is_admin(caller)
-    queue = tasks.queue_known(tx, caller, name)
-    grants.covers_queue(caller, name)
+    grants.require_admin(caller)
+    queue = tasks.get_queue(tx, caller, name)
+    grants.require_queue_access(caller, name)
     after = QueueConfig(**{**asdict(shown(queue)), "paused": paused})
     runtime.reach("pause_queue.read")
     if paused == queue.paused:

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, SECOND_US
 from tessera.core.names import EFFECT_RANK
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, FAILED
 from tessera.core.trace_context import well_formed
 from tessera.limits import resources, task_groups
@@ -180,8 +180,8 @@ def add(tx: Transaction, caller: Caller, planned: NewTasks) -> None:
 
 def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
     """Return the spec's queue, or raise an error if the caller may not enqueue this task there."""
-    queue = tasks.queue_known(tx, caller, spec.queue)
-    grants.covers_task(caller, spec.queue, spec.kind)
+    queue = tasks.get_queue(tx, caller, spec.queue)
+    grants.require_task_access(caller, spec.queue, spec.kind)
     if queue.workspace_id is not None:
         raise Forbidden("cannot enqueue in a workspace queue: use define_lite_task with an admin key")
     grants.may_start(caller, EFFECT_RANK[spec.effect_class])
@@ -192,7 +192,7 @@ def _planned(
     tx: Transaction, runtime: Runtime, caller: Caller, spec: TaskSpec, brief: str, known: _BatchState
 ) -> NewTask | NamedTask:
     """Return the task to insert, or the existing task that has the spec's id or unique key."""
-    unique_tasks.refuse_unclear(spec)
+    unique_tasks.validate_uniqueness(spec)
     target = spec.queue, spec.kind, spec.effect_class
     if (queue := known.queues.get(target)) is None:
         queue = known.queues[target] = queue_for(tx, caller, spec)
@@ -207,7 +207,7 @@ def _planned(
         if (added := known.added.get((queue.queue, spec.unique_key))) is not None:
             return known.tasks[added.task_id]
         holder = known.holders.get((queue.queue, spec.unique_key))
-        if holder is not None and unique_tasks.stands(holder, tx.now):
+        if holder is not None and unique_tasks.holds_key(holder, tx.now):
             return NamedTask(holder.serial, holder.task_id, queue.queue, holder.state, queue.name, None)
     depends_on, pending_deps = _dependencies(caller, spec, known) if spec.depends_on else ((), 0)
     task = NewTask(
@@ -225,7 +225,7 @@ def _planned(
         not_before=tx.now + int(spec.delay_seconds * SECOND_US) if spec.delay_seconds else None,
         traceparent=spec.traceparent and well_formed(spec.traceparent),
         cancel_at=_cancel_at(tx, spec) if spec.cancel_after_seconds else None,
-        uses=resources.kept(spec.uses, spec.alone) if spec.uses or spec.alone else None,
+        uses=resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None,
     )
     if spec.unique_key is None:
         return task

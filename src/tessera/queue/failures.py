@@ -12,8 +12,8 @@ from __future__ import annotations
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.names import TOMBSTONES
+from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD
 from tessera.core.timestamps import rfc3339
 from tessera.queue import tasks, transitions
@@ -56,7 +56,7 @@ def write(tx: Transaction, failure: Failure, key_id: str | None, **data: object)
     tx.write("insert_record_head", store=record.store, key=record.key, version=record.version)
     from tessera.recall import index
 
-    index.keep_record(tx, record, failure.brief)
+    index.index_record(tx, record, failure.brief)
 
 
 def _dead_lettered(tx: Transaction, before: TaskRow, after: TaskRow) -> Failure:

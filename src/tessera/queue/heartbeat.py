@@ -7,10 +7,10 @@ from msgspec import structs
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import canonical
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, PROGRESS_BYTES_MAX
 from tessera.core.models import NULL
+from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.queue import cancelled_jobs, event_log, handover, leases, tasks, transitions
 from tessera.queue.models import Heartbeat, Lease
@@ -25,7 +25,7 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartb
     token and a full duration. The old token is then rejected, and no failure is counted. If the response to a
     renewal is lost, repeating the request with the old token returns the new lease.
     """
-    text_sizes.refuse_longer(request.progress, "progress", PROGRESS_BYTES_MAX)
+    text_sizes.check_text_size(request.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
     if request.checkpoint != NULL:
         checkpoint = canonical(request.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)

@@ -38,9 +38,9 @@ def held(tx: Transaction, caller: Caller, task_id: str, fencing_token: int) -> t
 
     The specification fixes the order of checks: existence, access to the queue and kind, then the lease.
     """
-    task = tasks.known(tx, caller, task_id, reject_removed=removed_tasks.reject_stale_lease)
+    task = tasks.get_task(tx, caller, task_id, reject_removed=removed_tasks.reject_stale_lease)
     queue = tasks.queue_of(tx, task)
-    grants.covers_task(caller, queue.name, task.kind)
+    grants.require_task_access(caller, queue.name, task.kind)
     require_live(tx, caller, task, fencing_token)
     return task, queue
 

@@ -13,11 +13,11 @@ from msgspec import Raw, structs
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import canonical, json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import SECOND_US, USAGE_BYTES_MAX
 from tessera.core.models import NULL
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, DEAD, JOB_ENDED, LEASED
 from tessera.core.timestamps import rfc3339
 from tessera.queue import cancelled_jobs, dependencies, failures, leases, overdue, removed_tasks, tasks
@@ -38,8 +38,8 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Reg
     Registering the same job again has no effect. Reusing a job id with a different task, fencing token or
     model is a conflict.
     """
-    task = tasks.known(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
-    grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
+    task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
+    grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
     known: JobRow | None = tx.one("job_named", job_id=request.job_id)
     if known is not None:
         return _same_job(caller, known, request, tx.now)
@@ -102,7 +102,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     _note(tx, caller, "job_updated", job, task, _public(status))
     if failure is not None:
         failures.write(tx, failure, caller.key_id)
-        cancelled_jobs.ask_to_stop(tx, others, {task.serial: task}, caller.key_id)
+        cancelled_jobs.request_stop(tx, others, {task.serial: task}, caller.key_id)
         dependencies.release(tx, waiters)
     runtime.reach("update_job.written")
     return _to_model(structs.replace(job, updated_at=tx.now, **after), tx.now)
@@ -112,8 +112,8 @@ def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -
     """List model jobs, oldest first, for one task or for every queue that the caller can access."""
     serial, queues = None, tasks.covered(tx, caller, None)
     if request.task_id is not None:
-        task = tasks.known(tx, caller, request.task_id)
-        grants.covers_queue(caller, tasks.queue_of(tx, task).name)
+        task = tasks.get_task(tx, caller, request.task_id)
+        grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
         serial = task.serial
     last = 0 if not request.after else _get_job(tx, caller, request.after).job
     rows = tx.all("jobs_page", serial=serial, queues=queues, after=last, limit=request.limit + 1)
@@ -135,7 +135,7 @@ def _workspace_of(tx: Transaction, job: JobRow) -> str | None:
 
 def _check_owner(tx: Transaction, caller: Caller, job: JobRow) -> None:
     """Raise an error unless the caller is the owner or uses the API key that claimed the job's task."""
-    grants.covers_queue(caller, tx.one("queue_numbered", queue=job.queue).name)
+    grants.require_queue_access(caller, tx.one("queue_numbered", queue=job.queue).name)
     grants.owns_lease(caller, job.key_id)
 
 

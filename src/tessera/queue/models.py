@@ -122,7 +122,7 @@ class DefineLimit(Model, frozen=True):
     queue: Name
     kind: Name | None = None
     resource: ResourceOrAll | None = None
-    at_once: Annotated[int, Meta(ge=1, le=limits.AT_ONCE_MAX)] | None = None
+    at_once: Annotated[int, Meta(ge=1, le=limits.CONCURRENCY_MAX)] | None = None
     per_minute: Annotated[int, Meta(ge=1, le=limits.PER_MINUTE_MAX)] | None = None
 
 

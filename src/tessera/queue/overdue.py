@@ -11,8 +11,8 @@ from __future__ import annotations
 from functools import partial
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import DUE_PER_SETTLE_MAX, NEVER_US
+from tessera.core.limits import NEVER_US, OVERDUE_BATCH_MAX
+from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, LEASED, READY, WAITING
 from tessera.limits import queue_limits, task_groups
 from tessera.queue import (
@@ -33,14 +33,14 @@ UNREADABLE = "the stored brief does not match its hash"
 TIMED_OUT = '{"timed_out":true}'
 
 
-def settled(tx: Transaction, queue: QueueRow) -> None:
+def require_none(tx: Transaction, queue: QueueRow) -> None:
     """Raise `Overdue` if the queue has overdue work."""
     if tx.quiet(queue.queue):
         return
     earliest = tx.one("earliest_due", queue=queue.queue).value
     if earliest is not None and earliest <= tx.now:
         raise Overdue(partial(settle_queue, queue.queue))
-    tx.quiet_until(queue.queue, NEVER_US if earliest is None else earliest)
+    tx.nothing_due_before(queue.queue, NEVER_US if earliest is None else earliest)
 
 
 def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
@@ -48,17 +48,17 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
 
     If nothing could be processed, let the operation that raised `Overdue` continue anyway.
     """
-    expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=DUE_PER_SETTLE_MAX)
+    expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     if expired:
         return _expire(tx, runtime, expired)
-    lapsed = tx.all("lapsed_in_queue", queue=queue, now=tx.now, limit=DUE_PER_SETTLE_MAX)
-    room = DUE_PER_SETTLE_MAX - len(lapsed)
+    lapsed = tx.all("lapsed_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    room = OVERDUE_BATCH_MAX - len(lapsed)
     due = tx.all("due_in_queue", queue=queue, now=tx.now, limit=room) if room else []
     opened = tx.all("limits_due", queue=queue, now=tx.now, limit=room - len(due)) if room > len(due) else []
     settled = _settle(tx, runtime, lapsed + due) + len(opened)
     queue_limits.settle(tx, queue, opened)
     if not settled:
-        tx.pass_over(queue)
+        tx.skip_overdue(queue)
     return settled
 
 
@@ -86,7 +86,7 @@ def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
     planned = cancel.plan_cancellation(tx, expired)
     runtime.reach("settle.read")
 
-    cancel.carry_out(tx, planned, EXPIRED, None, expired=True)
+    cancel.write_cancellation(tx, planned, EXPIRED, None, expired=True)
     runtime.reach("settle.written")
     return len(expired)
 
@@ -116,7 +116,7 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         event_log.note(tx, "lease_lapsed", task, holder)
         failures.write(tx, failure, holder)
         if task.serial in running:
-            cancelled_jobs.ask_to_stop(tx, {task.serial: running[task.serial]}, {task.serial: task}, holder)
+            cancelled_jobs.request_stop(tx, {task.serial: running[task.serial]}, {task.serial: task}, holder)
     for task in parked:
         answer = dict(serial=task.serial, park=task.parks, key_id=None, now=tx.now)
         tx.write("insert_input", input=TIMED_OUT, **answer)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import canonical
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX, REASON_BYTES_MAX
 from tessera.core.models import NULL
+from tessera.core.runtime import Runtime
 from tessera.queue import cancelled_jobs, input_schema, leases, stored_questions, tasks, transitions
 from tessera.queue.models import Park, TaskView
 from tessera.storage.port import Transaction
@@ -19,7 +19,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     The task waits until `resume` is called or `resume_within` elapses. Its running model jobs are asked to
     stop.
     """
-    text_sizes.refuse_longer(request.reason, "reason", REASON_BYTES_MAX)
+    text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     schema = None
     if bytes(request.input_schema) != bytes(NULL):
         schema = canonical(request.input_schema, "input_schema", INPUT_SCHEMA_BYTES_MAX)
@@ -36,6 +36,6 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     values = stored_questions.question_values(task, caller, request.reason, schema, park=parked.parks)
     tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     tasks.move(tx, task, parked, "parked", caller.key_id, park=parked.parks)
-    cancelled_jobs.ask_to_stop(tx, running, {task.serial: task}, caller.key_id)
+    cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     runtime.reach("park.written")
     return view

@@ -105,7 +105,7 @@ def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
     elif keys:
         yield Read("results_keyed", (json_text(keys),))
     if keys and (begun := planner.recall("removal_has_begun")) is not None and begun.value:
-        yield Read("removed_tasks_keyed", (removed_tasks.asked_for(keys),))
+        yield Read("removed_tasks_keyed", (removed_tasks.key_lookups(keys),))
 
 
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
@@ -119,8 +119,8 @@ def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
         )
     except TesseraError:
         return None
-    signature = similar_claims.looks(*calls[0])
-    similar = (request for caller, request in calls if similar_claims.looks(caller, request) == signature)
+    signature = similar_claims.signature(*calls[0])
+    similar = (request for caller, request in calls if similar_claims.signature(caller, request) == signature)
     return kinds, effects, sum(map(similar_claims.limit, similar))
 
 

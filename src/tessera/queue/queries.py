@@ -7,11 +7,11 @@ from msgspec import UNSET, Raw
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import PAGE_BRIEFS_BYTES_MAX, PARKED_COUNTED_MAX, SECOND_US
 from tessera.core.models import NULL, ListNames, Nothing
 from tessera.core.names import EVENT_TYPES, VERSION
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.limits import queue_limits, stalled, waiting
@@ -48,7 +48,7 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
 
     A workspace's queues are visible only to that workspace's API keys and to admin keys.
     """
-    sight = grants.workspace_in_sight(caller)
+    sight = grants.workspace_filter(caller)
     rows: list[QueueRow] = tx.all(
         "queues_page", after=request.after or "", workspace_id=sight, limit=request.limit + 1
     )
@@ -58,11 +58,11 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
 
 def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) -> TaskView:
     """Get one task. With `follow`, get the latest successor of a requeued task."""
-    row = task_rows.known(tx, caller, request.task_id)
-    grants.covers_queue(caller, task_rows.queue_of(tx, row).name)
+    row = task_rows.get_task(tx, caller, request.task_id)
+    grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
     if request.follow:
         row = lineages.current(tx, row)
-        grants.covers_queue(caller, task_rows.queue_of(tx, row).name)
+        grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
     return task_rows.view(tx, caller, row)
 
 
@@ -84,7 +84,7 @@ def tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTasks)
 
 def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[TaskRow]:
     """Return the rows for a page of tasks, plus one extra row if there is a next page."""
-    after = 0 if not request.after else task_rows.known(tx, caller, request.after).serial
+    after = 0 if not request.after else task_rows.get_task(tx, caller, request.after).serial
     queues = task_rows.covered(tx, caller, request.queue)
     rows: list[TaskRow]
     if request.state is request.kind is queues is None:
@@ -107,8 +107,8 @@ def results(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
 
     A corrupt result has a null output and an error that reports the corruption.
     """
-    row = task_rows.known(tx, caller, request.task_id)
-    grants.covers_queue(caller, task_rows.queue_of(tx, row).name)
+    row = task_rows.get_task(tx, caller, request.task_id)
+    grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
     return Results(results=[_result(row, result) for result in tx.all("results_of", serial=row.serial)])
 
 
@@ -117,18 +117,18 @@ def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts
 
     With `recount`, also count the task rows in the same snapshot and compare.
     """
-    in_sight = _names(tx, caller)
-    stored, as_of = _by_queue(tx.all("counts"), in_sight), rfc3339(tx.now)
+    is_visible = _names(tx, caller)
+    stored, as_of = _by_queue(tx.all("counts"), is_visible), rfc3339(tx.now)
     if not request.recount:
         return Counts(as_of=as_of, queues=stored)
-    counted = _by_queue(tx.all("recount"), in_sight)
+    counted = _by_queue(tx.all("recount"), is_visible)
     return Counts(as_of=as_of, queues=stored, recount=counted, agree=stored == counted)
 
 
 def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: QueueRef) -> Backlog:
     """Count a queue's unfinished tasks. The cost does not depend on the size of the queue."""
-    queue = task_rows.queue_known(tx, caller, request.name)
-    grants.covers_queue(caller, queue.name)
+    queue = task_rows.get_queue(tx, caller, request.name)
+    grants.require_queue_access(caller, queue.name)
     row: BacklogRow = tx.one("backlog", queue=queue.queue, parked_max=PARKED_COUNTED_MAX)
     held_back = queue_limits.held_back(tx, queue)
     needs = waiting.needing_effects(tx, caller, queue) if row.ready else {}
@@ -139,9 +139,9 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: QueueRef
 
 def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Health:
     """Report the health of the store and its queues. No API key is required."""
-    reaped, in_sight = tx.one("reaper_last_run"), task_rows.queues_in_sight(tx, caller)
+    reaped, is_visible = tx.one("reaper_last_run"), task_rows.visible_queues(tx, caller)
     rows: dict[str, HealthRow] = {row.name: row for row in tx.all("health", now=tx.now)}
-    stalled_names = stalled.stalled_queues(tx, in_sight, rows)
+    stalled_names = stalled.stalled_queues(tx, is_visible, rows)
     return Health(
         db_ok=tx.writable,
         version=VERSION,
@@ -149,7 +149,7 @@ def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) 
         reaper_last_run=None if reaped is None else rfc3339(reaped.value),
         queues={
             queue.name: _health(tx, queue, rows[queue.name], queue.name in stalled_names)
-            for queue in in_sight
+            for queue in is_visible
             if queue.name in rows
         },
     )
@@ -157,14 +157,14 @@ def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) 
 
 def events(tx: Transaction, runtime: Runtime, caller: Caller, request: ListEvents) -> Events:
     """List the events after a given `seq`."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     return Events(
         events=[event(row) for row in tx.all("events_after", after=request.after, limit=request.limit)]
     )
 
 
 def _names(tx: Transaction, caller: Caller) -> set[str]:
-    return {queue.name for queue in task_rows.queues_in_sight(tx, caller)}
+    return {queue.name for queue in task_rows.visible_queues(tx, caller)}
 
 
 def _by_queue(rows: list[CountsRow], visible: set[str]) -> dict[str, QueueCounts]:

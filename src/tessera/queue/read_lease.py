@@ -6,9 +6,9 @@ import msgspec
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core import text_pieces
-from tessera.core.clock_and_chance import Runtime
+from tessera.core import text_slices
 from tessera.core.errors import StaleLease
+from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.queue import briefs, handover, leases, removed_tasks, tasks
 from tessera.queue.models import Handover, LeaseText, ReadLease
@@ -18,8 +18,8 @@ from tessera.storage.port import Transaction
 
 def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadLease) -> LeaseText:
     """Read a slice of the JSON text of one part of a live lease. Only the lease holder may read it."""
-    task = tasks.known(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
-    grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
+    task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
+    grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
     if task.state != LEASED or task.fencing_token != request.fencing_token:
         raise StaleLease
     grants.owns_lease(caller, task.key_id)
@@ -27,7 +27,7 @@ def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadL
         raise StaleLease  # this is a read-only operation; the next write records the expiry
 
     whole = _part(tx, task, request.part)
-    text = text_pieces.text_in(whole[request.first :], request.length, request.first)
+    text = text_slices.decode_slice(whole[request.first :], request.length, request.first)
     length = len(text.encode())
     end = request.first + length
     return LeaseText(request.part, len(whole), request.first, length, text, end if end < len(whole) else None)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.limits import queue_limits
 from tessera.queue import cancelled_jobs, leases, tasks, transitions
 from tessera.queue.models import Release, TaskView
@@ -30,6 +30,6 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     tasks.move(tx, task, released, "released", caller.key_id)
     if pauses:
         queue_limits.write(tx, caller, queue, pauses)
-    cancelled_jobs.ask_to_stop(tx, running, {task.serial: task}, caller.key_id)
+    cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     runtime.reach("release.written")
     return view

@@ -87,7 +87,7 @@ def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
     """Return the results of removed tasks that were submitted with the given idempotency keys, by key."""
     if not keys or not _has_removals(tx):
         return {}
-    rows: list[RemovedTask] = tx.all("removed_tasks_keyed", keys=asked_for(keys))
+    rows: list[RemovedTask] = tx.all("removed_tasks_keyed", keys=key_lookups(keys))
     by_key = {packed_key(key).hex(): key for key in keys}
     found = {}
     for row in rows:
@@ -111,11 +111,11 @@ def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
     """Raise `StaleLease` for a lease operation on a task that retention has removed."""
     rows = of_tasks(tx, [task_id]).get(task_id)
     if rows and grants.sees_workspace(caller, rows[-1].workspace_id):
-        grants.covers_task(caller, rows[-1].queue_name, rows[-1].kind)
+        grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
         raise StaleLease(removal_message(rows[-1]))
 
 
-def asked_for(keys: Sequence[str]) -> str:
+def key_lookups(keys: Sequence[str]) -> str:
     """Encode idempotency keys as the parameter of the `removed_tasks_keyed` statement."""
     entries = []
     for key in keys:
@@ -137,7 +137,7 @@ def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool
     rows = of_tasks(tx, [request.task_id]).get(request.task_id)
     if not rows or not grants.sees_workspace(caller, rows[-1].workspace_id):
         raise NotFound("the task does not exist")
-    grants.covers_task(caller, rows[-1].queue_name, rows[-1].kind)
+    grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
     first = under_keys(tx, [request.idempotency_key]).get(request.idempotency_key)
     if is_taken or (first is not None and first.task != rows[0].task):
         raise IdempotencyConflict("the idempotency key was used for another task: choose a different key")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import canonical
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState
 from tessera.core.limits import INPUT_BYTES_MAX
+from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
 from tessera.queue import stored_questions, tasks
 from tessera.queue.models import Resume, TaskView
@@ -22,8 +22,8 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
     the number of the task's current park.
     """
     document = canonical(request.input, "input", INPUT_BYTES_MAX)
-    task = tasks.known(tx, caller, request.task_id)
-    grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
+    task = tasks.get_task(tx, caller, request.task_id)
+    grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
     grants.may_start(caller, task.effect)
     require_parked(tx, task)
     grants.may_resume(caller, task.parked_by)

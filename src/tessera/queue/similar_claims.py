@@ -6,7 +6,7 @@ from tessera.access.grants import Caller
 from tessera.queue.models import Claim, ClaimBatch
 
 
-def looks(caller: Caller, request: Claim) -> tuple[object, ...]:
+def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
     """Return a key that is equal for claims that can receive the same tasks."""
     return (
         caller.key_id,

@@ -5,10 +5,10 @@ from __future__ import annotations
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import DESCENDANTS_UNFINISHED_MAX, NESTING_LEVELS_MAX
 from tessera.core.names import EFFECT_RANK, LITE
+from tessera.core.runtime import Runtime
 from tessera.limits import resources, task_groups
 from tessera.queue import (
     brief_details,
@@ -90,10 +90,10 @@ def _child(
 ) -> NewTask:
     """Build a child task with defaults from its parent, and check that the caller may create it."""
     effect = parent.effect if child.effect_class is None else EFFECT_RANK[child.effect_class]
-    parent_queue, queue = queue, queue if child.queue is None else tasks.queue_known(tx, caller, child.queue)
+    parent_queue, queue = queue, queue if child.queue is None else tasks.get_queue(tx, caller, child.queue)
     kind = child.kind or parent.kind
-    grants.covers_task(caller, queue.name, kind)
-    grants.holds_effect(caller, effect)
+    grants.require_task_access(caller, queue.name, kind)
+    grants.require_effect_class(caller, effect)
     if effect > parent.effect:
         raise ScopeDenied(f"children[{index}].effect_class: must not be broader than the parent's")
     _check_workspace(parent_queue, queue, kind, brief, f"children[{index}]")
@@ -121,7 +121,7 @@ def _uses(parent: TaskRow, child: Child) -> str | None:
     """Return a child's resources: its own if it specifies any, otherwise its parent's."""
     if child.uses is None and child.alone is None:
         return parent.uses
-    return resources.kept(child.uses or [], child.alone or [])
+    return resources.encode(child.uses or [], child.alone or [])
 
 
 def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:

@@ -7,7 +7,7 @@ from functools import partial
 from msgspec import Struct
 
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.queue import input_schema, overdue, tasks, transitions
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Overdue, Transaction

@@ -12,18 +12,18 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
+from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import canonical, json_text, receipt_hash
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, NotFound, StaleLease, TesseraError
 from tessera.core.limits import ERROR_BYTES_MAX, OUTPUT_BYTES_MAX
-from tessera.core.many_callers import only, refusal_or
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.queue import dependencies, event_log, failures, leases, removed_tasks, tasks, transitions
 from tessera.queue.failures import Failure
 from tessera.queue.models import Receipt, Submit, SubmitBatch, Submitted
 from tessera.queue.rows import ResultRow, TaskRow
-from tessera.storage.port import Overdue, Settle, Transaction
+from tessera.storage.port import Overdue, OverdueStep, Transaction
 
 
 class PlannedSubmit(Struct, frozen=True):
@@ -54,7 +54,7 @@ class SubmitGroup:
             task_ids.append(request.task_id)
             if request.idempotency_key is not None:
                 keys.append(request.idempotency_key)
-        self.tasks = tasks.each_known(tx, task_ids)  # existing tasks by id
+        self.tasks = tasks.tasks_by_id(tx, task_ids)  # existing tasks by id
         self.results = _results(tx, keys)  # by idempotency key
         new = [key for key in keys if key not in self.results] if self.results else keys
         self.removed = removed_tasks.under_keys(tx, new)  # results of removed tasks by idempotency key
@@ -72,10 +72,10 @@ def submits(
     """Process several callers' submits in order. A rejected submit does not affect the others."""
     group = SubmitGroup(tx, requests)
     outcomes: list[Receipt | TesseraError] = []
-    lapsed: list[Settle] = []
+    lapsed: list[OverdueStep] = []
     for caller, request in requests:
         try:
-            outcomes.append(refusal_or(_decide, tx, runtime, caller, request, group))
+            outcomes.append(result_or_error(_decide, tx, runtime, caller, request, group))
         except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
             lapsed.append(overdue.settle)
     if lapsed:
@@ -118,7 +118,7 @@ def _decide(
             "idempotency_key: missing; choose one per submit and reuse it for retries (for a single submit "
             "over HTTP, send the idempotency-key header)"
         )
-    text_sizes.refuse_longer(request.error, "error", ERROR_BYTES_MAX)
+    text_sizes.check_text_size(request.error, "error", ERROR_BYTES_MAX)
     output = canonical(request.output, "output", OUTPUT_BYTES_MAX)
     task = group.tasks.get(request.task_id)
     if task is None:
@@ -126,7 +126,7 @@ def _decide(
     queue = tasks.queue_of(tx, task)
     if not grants.sees_workspace(caller, queue.workspace_id):
         raise NotFound("the task does not exist")
-    grants.covers_task(caller, queue.name, task.kind)
+    grants.require_task_access(caller, queue.name, task.kind)
     if (first := group.results.get(key)) is not None:
         return _replayed(task, first)
     if key in group.removed:

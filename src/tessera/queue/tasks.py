@@ -27,7 +27,7 @@ from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
 
-def known(
+def get_task(
     tx: Transaction,
     caller: Caller,
     task_id: str,
@@ -38,17 +38,17 @@ def known(
     task: TaskRow | None = tx.one("task_named", task_id=task_id)
     if task is None:
         reject_removed(tx, caller, task_id)
-    if task is None or not in_sight(tx, caller, task):
+    if task is None or not is_visible(tx, caller, task):
         raise NotFound("the task does not exist")
     return task
 
 
-def in_sight(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
+def is_visible(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
     """Return True unless the task is in a workspace that is hidden from the caller."""
     return grants.sees_workspace(caller, queue_of(tx, task).workspace_id)
 
 
-def each_known(tx: Transaction, task_ids: Sequence[str]) -> dict[str, TaskRow]:
+def tasks_by_id(tx: Transaction, task_ids: Sequence[str]) -> dict[str, TaskRow]:
     """Return the rows of the given tasks by id, omitting ids that do not exist."""
     if len(task_ids) == 1:
         task = tx.one("task_named", task_id=task_ids[0])
@@ -80,7 +80,7 @@ def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str
     return {old[serial].task_id: rows[task_id] for serial, task_id in later.items()}
 
 
-def queue_known(tx: Transaction, caller: Caller, name: str) -> QueueRow:
+def get_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     """Return a queue's row. Raise `NotFound` if it is missing or in a workspace hidden from the caller."""
     queue: QueueRow | None = tx.one("queue_named", name=name)
     if queue is None or not grants.sees_workspace(caller, queue.workspace_id):
@@ -88,7 +88,7 @@ def queue_known(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     return queue
 
 
-def queues_in_sight(tx: Transaction, caller: Caller) -> list[QueueRow]:
+def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
     """Return the queues visible to the caller by name, including those its API key cannot access."""
     queues: list[QueueRow] = tx.all("all_queues")
     return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
@@ -102,8 +102,8 @@ def queue_of(tx: Transaction, task: TaskRow) -> QueueRow:
 def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
     """Return the queue numbers that a listing should search, as a JSON array, or None for all queues."""
     if queue is not None:
-        known = queue_known(tx, caller, queue)
-        grants.covers_queue(caller, queue)
+        known = get_queue(tx, caller, queue)
+        grants.require_queue_access(caller, queue)
         return json_text([known.queue])
     return all_covered(tx, caller)
 
@@ -112,8 +112,8 @@ def all_covered(tx: Transaction, caller: Caller) -> str | None:
     """Return the numbers of the queues the caller can access, as a JSON array, or None for all queues."""
     if caller.queues is None and caller.admin:
         return None
-    in_sight = queues_in_sight(tx, caller)
-    return json_text([row.queue for row in in_sight if grants.sees_queue(caller, row.name)])
+    is_visible = visible_queues(tx, caller)
+    return json_text([row.queue for row in is_visible if grants.sees_queue(caller, row.name)])
 
 
 def move(
@@ -136,32 +136,32 @@ def move_all(
     All tasks must have the same old state and the same new state. Each event identifies the lease that began
     or ended and the API key that acted.
     """
-    came_from, goes_to = before[0].state, after[0].state
-    assert event in states.TASK[came_from, goes_to], event
-    begins, ends = goes_to == LEASED, came_from == LEASED
+    old_state, new_state = before[0].state, after[0].state
+    assert event in states.TASK[old_state, new_state], event
+    begins, ends = new_state == LEASED, old_state == LEASED
     tx.save_all("save_task", after)
     if begins:
         tx.save_all("insert_lease", after)
     elif ends:
         tx.save_all("end_lease", before)
-    elif came_from == READY:
+    elif old_state == READY:
         reservations.withdraw(tx, before)
     event_data = json_text(data) if data else None
     moved: dict[int, int] = {}
     for old, new, key_id in zip(before, after, key_ids, strict=True):
-        assert old.state == came_from, event
-        assert new.state == goes_to, event
+        assert old.state == old_state, event
+        assert new.state == new_state, event
         moved[new.queue] = moved.get(new.queue, 0) + 1
         due = new.expires_at if begins else next_due(new)
         if due is not None:
             tx.alarm(new.queue, due)
         event_log.note(tx, event, old if ends else new, key_id, event_data)
-    if goes_to == READY:
+    if new_state == READY:
         task_groups.ready(tx, [task for task in after if task.due is None])
     if ends:
         task_groups.freed(tx, before)
     for queue, number in moved.items():
-        tx.count(queue, came_from, goes_to, number)
+        tx.count(queue, old_state, new_state, number)
 
 
 def renew(tx: Transaction, before: TaskRow, after: TaskRow, key_id: str | None) -> None:

@@ -42,7 +42,7 @@ def _holders(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int,
     }
 
 
-def stands(holder: KeyHolder, now: int) -> bool:
+def holds_key(holder: KeyHolder, now: int) -> bool:
     """Return True if a task still holds its unique key.
 
     Depending on `unique_until`, it does so until it is claimed, or until it ends. After a success,
@@ -92,7 +92,7 @@ class Inheritance:
             return new
         place = new.queue, key.unique_key
         holder, other = self._holders.get(place), self._taken.get(place)
-        if holder is not None and holder.serial not in lineage and stands(holder, self._tx.now):
+        if holder is not None and holder.serial not in lineage and holds_key(holder, self._tx.now):
             other = holder.task_id
         if other is not None:
             raise InvalidState(
@@ -135,7 +135,7 @@ def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[
         if key.queue == task.queue or (key.after_end is None and task.attempts):
             continue
         holder = tx.one("key_holders", queue=task.queue, keys=json_text([key.unique_key]))
-        standing = holder if holder is not None and stands(holder, tx.now) else None
+        standing = holder if holder is not None and holds_key(holder, tx.now) else None
         if (other := moves.get((task.queue, key.unique_key), standing)) is not None:
             taken[task.task_id] = other.task_id
         else:
@@ -145,7 +145,7 @@ def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[
     return [move for _, move in sorted(moves.items())], taken
 
 
-def refuse_unclear(spec: TaskSpec) -> None:
+def validate_uniqueness(spec: TaskSpec) -> None:
     """Raise `InvalidRequest` if a spec's uniqueness options are incomplete or contradictory."""
     if spec.unique_key is None and (spec.unique_until is not None or spec.unique_seconds):
         raise InvalidRequest("unique_key: required when unique_until or unique_seconds is set")

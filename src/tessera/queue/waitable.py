@@ -19,7 +19,7 @@ def seconds(request: Model) -> float:
     return request.wait if isinstance(request, (AskTask, PollFeed)) else 0
 
 
-def is_enough(answer: Any) -> bool:
+def ends_wait(answer: Any) -> bool:
     """Return True if a response ends the wait: a lease, a finished task, or new feed items."""
     match answer:
         case TaskView():

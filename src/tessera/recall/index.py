@@ -16,7 +16,6 @@ import msgspec
 
 from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import (
     CATCH_UP_BYTES_MAX,
     NOUN_TEXT_BYTES_MAX,
@@ -25,6 +24,7 @@ from tessera.core.limits import (
     TRIGGER_CHARS_MAX,
 )
 from tessera.core.names import REFLEXES, TOMBSTONES
+from tessera.core.runtime import Runtime
 from tessera.files.rows import BucketRow, ChunkRow, ObjectRow
 from tessera.files.stored_blobs import Publication
 from tessera.recall import plain_text, similarity
@@ -37,7 +37,7 @@ IN_STORE, IN_BUCKET = 0, 1
 STEP, DEAD_END = 0, 1
 
 
-def keep_record(tx: Transaction, row: RecordRow, brief: str = "", together: int = 1) -> None:
+def index_record(tx: Transaction, row: RecordRow, brief: str = "", together: int = 1) -> None:
     """Index a record's latest version.
 
     `together` is the number of records in the same write, which share a budget for indexed text. For a
@@ -47,7 +47,7 @@ def keep_record(tx: Transaction, row: RecordRow, brief: str = "", together: int 
     _index_value(tx, row.store, row.key, row.version, row.value.encode(), brief, share)
 
 
-def keep_object(tx: Transaction, bucket: str, row: ObjectRow, beginning: bytes) -> None:
+def index_object(tx: Transaction, bucket: str, row: ObjectRow, beginning: bytes) -> None:
     """Index an object's latest version from the first bytes of its content."""
     extracted = plain_text.of_bytes(beginning, len(beginning) == row.size, row.content_type, row.key)
     _index_noun(
@@ -77,7 +77,7 @@ def brief_beginning(tx: Transaction, task_id: str) -> str:
     return f"{extracted.title} {extracted.text}"
 
 
-def left(tx: Transaction) -> bool:
+def needs_backfill(tx: Transaction) -> bool:
     """Return True if data from before an upgrade still needs to be indexed."""
     return tx.one("catch_up_from") is not None
 
@@ -124,7 +124,9 @@ def _prepare_object(tx: Transaction, pending: UnindexedRow) -> Callable[[], None
     bucket: BucketRow = tx.one("bucket_named", name=pending.place)
     row: ObjectRow = tx.one("object_version", bucket=bucket.bucket, key=pending.key, version=pending.version)
     blob = tx.one("blob_named", sha256=row.sha256)
-    return partial(keep_object, tx, pending.place, row, _beginning(tx, None if blob is None else blob.upload))
+    return partial(
+        index_object, tx, pending.place, row, _beginning(tx, None if blob is None else blob.upload)
+    )
 
 
 def _save_progress(tx: Transaction, home: int, place: str, key: str) -> None:
@@ -160,13 +162,15 @@ def _index_value(
         _index_reflex(tx, store, key, DEAD_END, similarity.dead_end_of(value, brief))
 
 
-def words_of_noun(in_bucket: int, place: str, key: str, title: str, text: str) -> dict[str, object]:
+def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: str) -> dict[str, object]:
     """Return the parameters of the `index_noun` statement for a record or object."""
     words = dict(title=indexable(f"{title} {key}"), text=indexable(text))
     return dict(in_bucket=in_bucket, place=place, key=key, **words)
 
 
-def words_of_reflex(store: str, key: str, warns: int, text: str) -> list[tuple[str, dict[str, object]]]:
+def reflex_index_statements(
+    store: str, key: str, warns: int, text: str
+) -> list[tuple[str, dict[str, object]]]:
     """Return the statements, with their parameters, that index a reflex or a tombstone."""
     params: dict[str, object] = dict(store=store, key=key, warns=warns)
     return [
@@ -177,12 +181,12 @@ def words_of_reflex(store: str, key: str, warns: int, text: str) -> list[tuple[s
 
 def _index_noun(tx: Transaction, noun: NounRow) -> None:
     tx.save("add_noun", noun)
-    tx.write("index_noun", **words_of_noun(noun.in_bucket, noun.place, noun.key, noun.title, noun.text))
+    tx.write("index_noun", **noun_index_params(noun.in_bucket, noun.place, noun.key, noun.title, noun.text))
 
 
 def _index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
     """Index a reflex or a tombstone. A record that no longer is one keeps its row, with empty text."""
     params = dict(store=store, key=key, warns=warns)
     tx.write("add_reflex", **params, text=text or "")
-    for statement, words in words_of_reflex(store, key, warns, text or ""):
+    for statement, words in reflex_index_statements(store, key, warns, text or ""):
         tx.write(statement, **words)

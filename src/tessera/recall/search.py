@@ -15,12 +15,12 @@ from msgspec import Raw
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core import text_pieces
+from tessera.core import text_slices
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound
-from tessera.core.limits import ALIKE_MAX, RECORD_BYTES_MAX, VERSIONS_SHOWN_MAX
+from tessera.core.limits import RECORD_BYTES_MAX, SIMILARITY_CANDIDATES_MAX, VERSIONS_SHOWN_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.files import buckets, stored_blobs
 from tessera.files.rows import BucketRow, ChunkRow, ObjectRow
@@ -57,9 +57,9 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
     word are added. If there are none, the words are matched as prefixes. An unknown bucket fails with
     `not_found`.
     """
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     if request.bucket is not None:
-        buckets.bucket_known(tx, request.bucket)
+        buckets.require_bucket(tx, request.bucket)
     terms = index_words.phrases(request.query)
     if not terms:
         return Nouns(nouns=[])
@@ -78,7 +78,7 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
 
 def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) -> Noun:
     """Return the metadata and recent versions of a record or object, without its content."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     bucket, version = _head(tx, request)
     if bucket is not None:
         params = dict(bucket=bucket.bucket, key=request.key)
@@ -112,7 +112,7 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
     An object is verified against its hash first. Content that is not UTF-8 is rejected and must be read with
     `get_object`.
     """
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     bucket, head = _head(tx, request)
     length = request.length + _UTF8_BYTES_MAX  # read extra bytes to complete the last character
     if bucket is not None:
@@ -126,7 +126,7 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
         if value is None:
             raise NotFound("the record version does not exist")
         version, size, data = value.version, value.size, value.bytes
-    text = text_pieces.text_in(data, request.length, request.first)
+    text = text_slices.decode_slice(data, request.length, request.first)
     text_bytes = len(text.encode())
     end = request.first + text_bytes
     return NounText(
@@ -145,7 +145,7 @@ def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: Mat
 
     A dead task is omitted once it has been requeued and has succeeded.
     """
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     query, terms = index_words.folded(request.query), index_words.loosened(index_words.phrases(request.query))
     if not terms:
         return Recalled(matches=[], warnings=[])
@@ -217,9 +217,9 @@ def _candidates(
     """Find candidates that contain any known query word, or that share trigrams with an unknown word."""
     rows: list[ReflexRow] = []
     if found:
-        rows += tx.all(by_words, phrases=_terms_json(found), limit=ALIKE_MAX)
+        rows += tx.all(by_words, phrases=_terms_json(found), limit=SIMILARITY_CANDIDATES_MAX)
     if misspelt:
-        rows += tx.all(by_parts, parts=json_text(misspelt), limit=ALIKE_MAX)
+        rows += tx.all(by_parts, parts=json_text(misspelt), limit=SIMILARITY_CANDIDATES_MAX)
     return rows
 
 

@@ -14,10 +14,10 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import canonical, json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import PAGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from tessera.core.models import ListNames
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.records.models import FeedHead, FeedItem, FeedPage, Feeds, PollFeed, Published, PublishFeed
 from tessera.records.rows import FeedItemRow, FeedRow
@@ -26,7 +26,7 @@ from tessera.storage.port import Transaction
 
 def publish_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: PublishFeed) -> Published:
     """Append a document to a feed, creating the feed if it does not exist."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     payload = canonical(request.payload, "payload", PAYLOAD_BYTES_MAX)
     feed: FeedRow | None = tx.one("feed_named", name=request.feed)
     cursor = 1 + (tx.one("epoch").value if feed is None else feed.head)
@@ -49,7 +49,7 @@ def poll_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: PollFe
     An unknown feed is treated as empty, so readers can start before publishers. A page may have fewer than
     `limit` items if they are large.
     """
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     feed: FeedRow | None = tx.one("feed_named", name=request.feed)
     rows: list[FeedItemRow] = []
     if feed is not None and feed.head > request.after:
@@ -65,7 +65,7 @@ def poll_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: PollFe
 
 def feeds(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Feeds:
     """List feeds by name, each with the cursor of its latest item."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     rows: list[FeedRow] = tx.all("feeds_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
     heads = [FeedHead(row.name, row.head, rfc3339(row.updated_at)) for row in page]

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import compare_and_set, key_prefixes, text_sizes
+from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import canonical, json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, PAGE_BYTES_MAX, RECORD_BYTES_MAX
-from tessera.core.many_callers import only, refusal_or
 from tessera.core.models import ListNames
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.records import versions
 from tessera.records.models import (
     History,
@@ -44,7 +44,7 @@ def puts(
     others.
     """
     heads = Heads(tx, [(write.store, write.key) for _, request in requests for write in _writes(request)])
-    decided = [refusal_or(_prepare, tx, caller, request, heads) for caller, request in requests]
+    decided = [result_or_error(_prepare, tx, caller, request, heads) for caller, request in requests]
     written = [rows for rows in decided if isinstance(rows, list)]
     runtime.reach("put_record.read")
 
@@ -78,13 +78,13 @@ def put_records(tx: Transaction, runtime: Runtime, caller: Caller, request: PutR
 
 def get_record(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordRef) -> RecordVersion:
     """Return a record's latest version, or the given version."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     return versions.to_model(_require_record(tx, request.store, request.key, request.version))
 
 
 def record_history(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordVersions) -> History:
     """List a record's versions, oldest first. A page may be shorter than `limit` if the values are large."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     _require_record(tx, request.store, request.key, None)
     params = dict(store=request.store, key=request.key, after=request.after)
     page, more = _page(tx, "record_versions", "record_versions_sizes", request.limit, **params)
@@ -93,7 +93,7 @@ def record_history(tx: Transaction, runtime: Runtime, caller: Caller, request: R
 
 def stores(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Stores:
     """List the record stores that contain records, by name."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     rows = tx.all("stores_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "value")
     return Stores(stores=[row.value for row in page], next=after)
@@ -104,7 +104,7 @@ def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
 
     A page may be shorter than `limit` if the values are large. Use `next` to check for more.
     """
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     params = dict(store=request.store, **key_prefixes.page(request.prefix, request.after))
     page, more = _page(tx, "records_page", "records_page_sizes", request.limit, **params)
     return Records(records=[versions.to_model(row) for row in page], next=page[-1].key if more else None)
@@ -114,7 +114,7 @@ def _prepare(
     tx: Transaction, caller: Caller, request: PutRecord | PutRecords, heads: Heads
 ) -> list[RecordRow]:
     """Validate one caller's writes and return their rows. Updates `heads` only if all of them are valid."""
-    grants.holds_store(caller)
+    grants.require_store_scope(caller)
     rows = []
     staged: dict[versions.Name, int] = {}  # merged into `heads` after every write has passed
     for index, write in enumerate(_writes(request)):
@@ -133,7 +133,7 @@ def _prepare(
 
 
 def _row(tx: Transaction, write: PutRecord, current: int | None) -> RecordRow:
-    versions.refuse_reserved(write.store)
+    versions.reject_reserved_store(write.store)
     value = canonical(write.value, "value", RECORD_BYTES_MAX)
     version = compare_and_set.next_version(current, write.expected_version, "record")
     return RecordRow(write.store, write.key, version, value, tx.now)

@@ -11,7 +11,7 @@ from msgspec import Raw
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden
-from tessera.core.names import OUR_STORES, REFLEXES, TOMBSTONES
+from tessera.core.names import REFLEXES, RESERVED_STORE_PREFIX, TOMBSTONES
 from tessera.core.timestamps import rfc3339
 from tessera.recall import index
 from tessera.records.models import RecordVersion
@@ -29,9 +29,9 @@ class Heads:
         self.now = dict(self.read)
 
 
-def refuse_reserved(store: str) -> None:
+def reject_reserved_store(store: str) -> None:
     """Raise `Forbidden` if the record store is reserved for Tessera's own use."""
-    if store == TOMBSTONES or (store.startswith(OUR_STORES) and store != REFLEXES):
+    if store == TOMBSTONES or (store.startswith(RESERVED_STORE_PREFIX) and store != REFLEXES):
         raise Forbidden(f"the record store {store} is reserved for Tessera: choose another name")
 
 
@@ -40,7 +40,7 @@ def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -
     tx.save_all("insert_record", [row for rows in calls for row in rows])
     latest = {(row.store, row.key): (row, len(rows)) for rows in calls for row in rows}
     for row, together in latest.values():
-        index.keep_record(tx, row, together=together)
+        index.index_record(tx, row, together=together)
     for (store, key), version in heads.now.items():
         read = heads.read.get((store, key))
         if read is None:

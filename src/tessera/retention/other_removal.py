@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import REMOVED_ROWS_PAGE, REMOVED_TASKS_PAGE
 from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
 from tessera.retention import sweeps
 from tessera.retention.rows import OldEvent, OldFeed, UnreferencedBlob, VersionRange
 from tessera.retention.sweeps import Sweep

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound
+from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339
 from tessera.queue import removed_tasks
@@ -27,7 +27,7 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     rows: list[RemovedTask] = removed_tasks.of_tasks(tx, [request.task_id]).get(request.task_id, [])
     if not rows or not grants.sees_workspace(caller, rows[-1].workspace_id):
         raise NotFound("retention has not removed a task with this id")
-    grants.covers_queue(caller, rows[-1].queue_name)
+    grants.require_queue_access(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")
     nodes = NodeReader(tx, log.size)
     if request.size is not None:

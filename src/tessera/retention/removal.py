@@ -7,9 +7,9 @@ from typing import Final
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import REMOVED_PER_CALL_MAX
 from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
 from tessera.retention import sweeps
 from tessera.retention.models import Removed
 from tessera.retention.other_removal import remove_events, remove_items, remove_objects, remove_records
@@ -28,10 +28,10 @@ def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 
     The work is done in small transactions before this one.
     """
-    grants.is_admin(caller)
-    if not tx.settled:
+    grants.require_admin(caller)
+    if not tx.overdue_processed:
         raise Overdue(_restart_sweeps)
-    removed = tx.settled - 1
+    removed = tx.overdue_processed - 1
     if removed >= REMOVED_PER_CALL_MAX:
         return Removed(removed=removed, more=True)
     if sweeps.next_sweep(tx) is not None:

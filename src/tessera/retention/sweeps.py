@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.core.limits import PAGE_MAX, REMOVAL_LOOK_SECONDS, REMOVAL_RESTART_SECONDS, SECOND_US
+from tessera.core.limits import PAGE_MAX, REMOVAL_CHECK_SECONDS, REMOVAL_RESTART_SECONDS, SECOND_US
 from tessera.core.names import ALL
 from tessera.files.rows import BucketRow
 from tessera.queue.rows import QueueRow
@@ -90,7 +90,7 @@ def next_sweep(tx: Transaction) -> Sweep | None:
 
 def save_progress(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is_finished: bool) -> None:
     """Save a sweep's position and schedule its next run, with a delay if it is finished."""
-    sleep_us = REMOVAL_LOOK_SECONDS * SECOND_US if is_finished else 0
+    sleep_us = REMOVAL_CHECK_SECONDS * SECOND_US if is_finished else 0
     tx.write(
         "put_retention_progress",
         what=sweep.what,

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import REMOVED_TASKS_PAGE
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.lineage.lineages import Lineages
 from tessera.queue import removed_tasks

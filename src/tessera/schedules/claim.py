@@ -10,9 +10,9 @@ from functools import partial
 from typing import Final
 
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.batch_outcomes import only
 from tessera.core.errors import TesseraError
-from tessera.core.many_callers import only
+from tessera.core.runtime import Runtime
 from tessera.queue.claim import ScheduleHooks, lease_tasks
 from tessera.queue.models import Claim, ClaimBatch, Empty, Lease, Leases
 from tessera.schedules.rows import SlotClock
@@ -59,7 +59,7 @@ def _next_due(tx: Transaction, runtime: Runtime, queue: int) -> int | None:
 
 
 def _run_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    from tessera.schedules.making import settle_schedules  # loads cronsim and zoneinfo, which are slow
+    from tessera.schedules.due_slots import settle_schedules  # loads cronsim and zoneinfo, which are slow
 
     return settle_schedules(queue, tx, runtime)
 

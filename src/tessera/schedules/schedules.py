@@ -11,17 +11,17 @@ from msgspec.structs import replace
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import canonical, json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.cron_syntax import reject_oversized_steps
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.models import NULL, ListNames
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339_or_none
 from tessera.queue import briefs, tasks, unique_tasks
 from tessera.queue.enqueue import queue_for
 from tessera.queue.models import Enqueued, EnqueuedBefore
-from tessera.schedules import making
+from tessera.schedules import due_slots
 from tessera.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
 from tessera.schedules.rows import ScheduleRow
 from tessera.schedules.slots import checked, next_slot
@@ -34,14 +34,14 @@ def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     If the schedule was paused or its timing changes, it starts at the next slot. Otherwise, slots that are
     already due still run. Existing tasks are not affected.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     before: ScheduleRow | None = tx.one("schedule_named", name=request.name)
     if before is not None:
         _check_access(tx, caller, before)
     after = _changed(before, request, runtime.now_us())
-    spec = making.spec_of(after.task)
+    spec = due_slots.spec_of(after.task)
     briefs.accepted(spec.brief, "task.brief")
-    unique_tasks.refuse_unclear(spec)
+    unique_tasks.validate_uniqueness(spec)
     after = replace(after, queue=queue_for(tx, caller, spec).queue)
     runtime.reach("define_schedule.read")
 
@@ -65,9 +65,11 @@ def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: Sch
     If `overlap` is `skip` and the previous task is unfinished, no task is created and the response identifies
     the previous task.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     row = _get_schedule(tx, caller, request)
-    planned = making.plan(tx, runtime, caller, [making.Slots(row, [runtime.new_id(f"{row.name}:now_")])])
+    planned = due_slots.plan(
+        tx, runtime, caller, [due_slots.Slots(row, [runtime.new_id(f"{row.name}:now_")])]
+    )
     if planned.refusal is not None:
         raise planned.refusal
     runtime.reach("run_schedule.read")
@@ -81,7 +83,7 @@ def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: Sch
 
 def remove_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: ScheduleRef) -> Schedule:
     """Delete a schedule. The tasks that it has created are kept."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     row = _get_schedule(tx, caller, request)
     runtime.reach("remove_schedule.read")
 
@@ -100,7 +102,7 @@ def _get_schedule(tx: Transaction, caller: Caller, request: ScheduleRef) -> Sche
 
 
 def _check_access(tx: Transaction, caller: Caller, row: ScheduleRow) -> None:
-    grants.covers_queue(caller, tx.one("queue_numbered", queue=row.queue).name)
+    grants.require_queue_access(caller, tx.one("queue_numbered", queue=row.queue).name)
 
 
 def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> ScheduleRow:
@@ -124,7 +126,7 @@ def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> S
             next_at=None,
             last_task_id=None,
         )
-    times = making.times_of(before)
+    times = due_slots.times_of(before)
     if request.cron is not None or request.every_seconds is not None:
         times = replace(times, cron=request.cron, every_seconds=request.every_seconds)
     if request.timezone is not UNSET:
@@ -137,7 +139,7 @@ def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> S
         for name in ("missed", "overlap", "paused")
         if (value := getattr(request, name)) is not UNSET
     }
-    if before.paused or times != making.times_of(before):
+    if before.paused or times != due_slots.times_of(before):
         changes |= {"settled_at": now, "next_at": next_slot(times, now)}
     return replace(
         before,

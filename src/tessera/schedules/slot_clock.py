@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import SECOND_US, SLOT_LATE_SECONDS
+from tessera.core.runtime import Runtime
 from tessera.schedules.rows import SlotClock
 from tessera.storage.port import Transaction
 

@@ -17,11 +17,11 @@ from functools import partial
 
 from msgspec import Struct
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.service.admission_limit import AdmissionLimit
-from tessera.service.fair_turns import FairQueue
+from tessera.service.fair_queue import FairQueue
 from tessera.service.token_buckets import Buckets
 from tessera.storage.engine_metrics import EngineMetrics
 

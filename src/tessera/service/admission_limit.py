@@ -18,9 +18,9 @@ from math import ceil
 from typing import Final
 
 from tessera.core.limits import (
-    CLAIMS_AT_ONCE,
-    CLAIMS_AT_ONCE_MAX,
-    CLAIMS_AT_ONCE_MIN,
+    CONCURRENT_CLAIMS,
+    CONCURRENT_CLAIMS_MAX,
+    CONCURRENT_CLAIMS_MIN,
     RETRY_AFTER_SECONDS_MAX,
     SECOND_US,
 )
@@ -41,7 +41,7 @@ class AdmissionLimit:
 
     def __init__(self) -> None:
         self._last_us = 0  # time of the latest sample
-        self._limit = float(CLAIMS_AT_ONCE)
+        self._limit = float(CONCURRENT_CLAIMS)
         self._crowded = False
         self._reset()
 
@@ -89,7 +89,7 @@ class AdmissionLimit:
             wanted = self._limit * max(SHRINK_MAX, headroom)
         else:
             wanted = max(self._limit + 1, self._limit * min(self._grow, headroom))
-        self._limit = min(float(CLAIMS_AT_ONCE_MAX), max(float(CLAIMS_AT_ONCE_MIN), wanted))
+        self._limit = min(float(CONCURRENT_CLAIMS_MAX), max(float(CONCURRENT_CLAIMS_MIN), wanted))
 
     def _begin_window(self, now_us: int) -> None:
         self._since_us = now_us
@@ -98,7 +98,7 @@ class AdmissionLimit:
         self._crowded = False
 
     def _reset(self) -> None:
-        self._limit = float(CLAIMS_AT_ONCE)
+        self._limit = float(CONCURRENT_CLAIMS)
         self._grow = GROW_FIRST
         self._took_us = 0.0
         self._has_samples = False

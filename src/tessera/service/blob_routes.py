@@ -17,7 +17,6 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BLOB_BYTES_MAX, BYTES_SECONDS_MAX, PIECE_SECONDS_MAX
 from tessera.core.models import Model
 from tessera.files.models import Content, GetBlob, GetObject
-from tessera.service.answers import NOSNIFF, Pairs, Response, ResponseWriter, Send, answered
 from tessera.service.request_parsing import (
     BodyReader,
     ClientDisconnected,
@@ -26,9 +25,10 @@ from tessera.service.request_parsing import (
     check_body_headers,
     params_from_url,
 )
+from tessera.service.responses import NOSNIFF, Pairs, Response, ResponseWriter, Send, from_result
 from tessera.service.routes import Route, Target
-from tessera.storage.operations_on_loop import carry_out_on_loop
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.operations_async import run_steps_async
+from tessera.storage.port import AsyncEngine
 
 _DOWNLOAD_HEADERS: Final[Pairs] = [
     NOSNIFF,
@@ -50,7 +50,7 @@ class DownloadRequest(Protocol):
 class BlobRoutes:
     """Handlers for operations whose request or response body is raw bytes."""
 
-    def __init__(self, engine: EngineOnLoop, bodies: BodyReader) -> None:
+    def __init__(self, engine: AsyncEngine, bodies: BodyReader) -> None:
         self._engine = engine
         self._bodies = bodies
 
@@ -63,10 +63,10 @@ class BlobRoutes:
         try:
             async with asyncio.timeout(BYTES_SECONDS_MAX):
                 operation = target.row.verb(params, None)
-                result = await carry_out_on_loop(operation, self._engine, caller, take)
+                result = await run_steps_async(operation, self._engine, caller, take)
         except TimeoutError as error:
             raise InvalidRequest("the request body did not arrive in time") from error
-        return answered(target.row, result)
+        return from_result(target.row, result)
 
     async def get(
         self,

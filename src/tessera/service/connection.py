@@ -12,7 +12,6 @@ from typing import Any, ClassVar
 from httptools import HttpParserError, HttpParserUpgrade
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import (
     FEED_BYTES,
@@ -25,6 +24,7 @@ from tessera.core.limits import (
     SECOND_US,
     WRITE_SECONDS_MAX,
 )
+from tessera.core.runtime import Runtime
 from tessera.service import request_head
 from tessera.service.fast_path import FastPath, FastRequest
 from tessera.service.repeated_heads import RepeatedHeads

@@ -9,14 +9,14 @@ from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import STREAMS_MAX
 from tessera.queue.models import ListEvents
-from tessera.service.answers import Pairs
 from tessera.service.event_stream import Stream, apply_last_event_id
 from tessera.service.notifier import LOG, Notifier
 from tessera.service.request import Request
 from tessera.service.request_parsing import ClientDisconnected
+from tessera.service.responses import Pairs
 from tessera.service.routes import Target
 from tessera.service.waiting import until_disconnect
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.port import AsyncEngine
 
 log = logging.getLogger("tessera.service")
 
@@ -24,7 +24,7 @@ log = logging.getLogger("tessera.service")
 class EventStreams:
     """The open event streams of a service, limited to `STREAMS_MAX`."""
 
-    def __init__(self, engine: EngineOnLoop, notifier: Notifier) -> None:
+    def __init__(self, engine: AsyncEngine, notifier: Notifier) -> None:
         self._engine = engine
         self._notifier = notifier
         self._stopping = False

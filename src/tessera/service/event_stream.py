@@ -13,15 +13,15 @@ from msgspec import structs
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import (
     INTEGER_MAX,
+    STREAM_KEEPALIVE_SECONDS,
     STREAM_PAGE,
-    STREAM_REST_SECONDS,
-    STREAM_SIGN_SECONDS,
+    STREAM_POLL_SECONDS,
     WRITE_SECONDS_MAX,
 )
 from tessera.queue.models import Event, Events, ListEvents
-from tessera.service.answers import NO_STORE, NOSNIFF, Pairs, Send
 from tessera.service.notifier import until_changed
 from tessera.service.request_parsing import Headers
+from tessera.service.responses import NO_STORE, NOSNIFF, Pairs, Send
 
 STREAM: Final = (b"content-type", b"text/event-stream")
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
@@ -69,11 +69,11 @@ class Stream:
             await self._send_page(await self._read_page(self._params))
             if self._params.after != before:
                 idle_seconds = 0.0
-                await asyncio.sleep(STREAM_REST_SECONDS)
+                await asyncio.sleep(STREAM_POLL_SECONDS)
                 continue
-            await until_changed(changed, STREAM_SIGN_SECONDS)
+            await until_changed(changed, STREAM_KEEPALIVE_SECONDS)
             idle_seconds += 1.0
-            if idle_seconds >= STREAM_SIGN_SECONDS:
+            if idle_seconds >= STREAM_KEEPALIVE_SECONDS:
                 idle_seconds = 0.0
                 await self._write(_KEEPALIVE)
 

@@ -15,24 +15,29 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any, Final
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
 from tessera.core.models import Model
+from tessera.core.runtime import Runtime
 from tessera.queue.models import Claim, ClaimBatch, Empty
 from tessera.queue.task_traces import of_tasks
-from tessera.service import answers, tracing
+from tessera.service import responses, tracing
 from tessera.service.admission import Permit
-from tessera.service.answers import FastResponseWriter, Pairs
 from tessera.service.edge_secret import Edge
 from tessera.service.key_cache import KeyCache, bearer_token
 from tessera.service.metrics import GONE, Metrics
 from tessera.service.request import Request
-from tessera.service.request_parsing import Headers, ask_of_body, check_body_headers, check_no_key_in_body
+from tessera.service.request_parsing import (
+    Headers,
+    check_body_headers,
+    check_no_key_in_body,
+    params_from_body,
+)
 from tessera.service.request_tracker import RequestTracker
 from tessera.service.response_writers import plain_head
+from tessera.service.responses import FastResponseWriter, Pairs
 from tessera.service.routes import BATCHES, Routes, Target
 from tessera.service.waiting import LongPolling
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.port import AsyncEngine
 
 FAST_PATH_BODY_BYTES_MAX: Final = 65_536
 
@@ -42,7 +47,7 @@ class FastPath:
 
     def __init__(
         self,
-        engine: EngineOnLoop,
+        engine: AsyncEngine,
         routes: Routes,
         keys: KeyCache,
         edge: Edge,
@@ -120,7 +125,7 @@ class FastRequest(Request):
         headers = self.headers
         try:
             check_no_key_in_body(headers, body)
-            params = ask_of_body(self.target.row, {}, {}, headers, body)
+            params = params_from_body(self.target.row, {}, {}, headers, body)
         except TesseraError:
             return False
         self.params = of_tasks(params, tracing.traceparent_of(headers))
@@ -187,10 +192,10 @@ class FastRequest(Request):
             if isinstance(outcome, BaseException):
                 response = tracker.failed(self, outcome)
             else:
-                response = answers.answered(self.target.row, outcome)
+                response = responses.from_result(self.target.row, outcome)
         except Exception as error:  # this is a callback, so no caller would handle it
             response = tracker.failed(self, error)
-        if response.headers is answers.PLAIN and tracker.has_only_standard_headers:
+        if response.headers is responses.PLAIN and tracker.has_only_standard_headers:
             head = plain_head(response.status) % (self.id.encode(), tracker.http_date(), len(response.body))
             self.writer.send(head + response.body)
         else:

@@ -11,12 +11,12 @@ from __future__ import annotations
 from tessera.access.grants import Caller
 from tessera.access.key_lookup import digest
 from tessera.access.keys import caller_for
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import RateLimited, Unauthorized
-from tessera.core.limits import KEYS_REMEMBERED_MAX, WRONG_KEYS_AT_ONCE, WRONG_KEYS_SECONDS
+from tessera.core.limits import KEYS_CACHED_MAX, WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
+from tessera.core.runtime import Runtime
 from tessera.service.request_parsing import Headers
 from tessera.service.token_buckets import Buckets
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.port import AsyncEngine
 
 # for operations that need no API key
 ANONYMOUS = Caller(queues=frozenset(), kinds=frozenset(), effects=frozenset())
@@ -30,11 +30,11 @@ class KeyCache:
     lookup comes first.
     """
 
-    def __init__(self, engine: EngineOnLoop, runtime: Runtime) -> None:
+    def __init__(self, engine: AsyncEngine, runtime: Runtime) -> None:
         self._engine = engine
         self._now_us = runtime.elapsed_us
         self._callers: dict[str, Caller] = {}
-        self._failures = Buckets(WRONG_KEYS_AT_ONCE, WRONG_KEYS_SECONDS)
+        self._failures = Buckets(WRONG_KEYS_BURST, WRONG_KEYS_SECONDS)
 
     async def caller(self, secret: str, address: str) -> Caller:
         """Return the caller for an API key. Raise `Unauthorized`, or `RateLimited` after many failures."""
@@ -46,7 +46,7 @@ class KeyCache:
         except Unauthorized:
             self._throttle(secret, address)
             raise
-        if len(self._callers) >= KEYS_REMEMBERED_MAX:
+        if len(self._callers) >= KEYS_CACHED_MAX:
             self._callers.clear()
         self._callers[sha256] = caller
         return caller

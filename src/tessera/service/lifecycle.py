@@ -18,18 +18,18 @@ import uvloop
 from msgspec import Struct
 
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import (
     DRAIN_SECONDS,
     IDLE_SECONDS_MAX,
     SAMPLE_SECONDS,
     SECOND_US,
-    START_LOOK_SECONDS,
+    START_RETRY_SECONDS,
     START_SECONDS_MAX,
     STOP_SECONDS_MAX,
 )
 from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.core.store_urls import is_d1
 from tessera.lite.local_log import LOCAL
@@ -40,8 +40,8 @@ from tessera.service.request_log import RequestLog, set_up
 from tessera.service.service import Service
 from tessera.service.slot_timer import REST_SECONDS, REST_SECONDS_D1, run_slot_timer
 from tessera.service.tracing import create_spans
-from tessera.storage.operations_on_loop import carry_out_on_loop
-from tessera.storage.port import EngineOnLoop, NotThereYet
+from tessera.storage.operations_async import run_steps_async
+from tessera.storage.port import AsyncEngine, StoreStarting
 from tessera.surface import SURFACE
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ class Tls(Struct, frozen=True):
 
 
 def serve(
-    open_engine: Callable[[asyncio.AbstractEventLoop], EngineOnLoop],
+    open_engine: Callable[[asyncio.AbstractEventLoop], AsyncEngine],
     settings: Settings,
     runtime: Runtime,
     started: Callable[[str], None],
@@ -121,7 +121,7 @@ class _ServiceRunner:
 
     def __init__(
         self,
-        open_engine: Callable[[asyncio.AbstractEventLoop], EngineOnLoop],
+        open_engine: Callable[[asyncio.AbstractEventLoop], AsyncEngine],
         settings: Settings,
         runtime: Runtime,
         started: Callable[[str], None],
@@ -202,20 +202,20 @@ class _ServiceRunner:
             await asyncio.sleep(0)  # let the store's last results be delivered
             requests.flush()
 
-    async def _open_store(self, loop: asyncio.AbstractEventLoop) -> EngineOnLoop | None:
+    async def _open_store(self, loop: asyncio.AbstractEventLoop) -> AsyncEngine | None:
         """Open the store, waiting for a database that is still starting. Return None if stopped meanwhile."""
         until_us, logged = self._runtime.elapsed_us() + START_SECONDS_MAX * SECOND_US, False
         while not self._stop.is_set():
             try:
                 return self._open_engine(loop)
-            except NotThereYet as error:
+            except StoreStarting as error:
                 if self._runtime.elapsed_us() >= until_us:
                     raise
                 if not logged:
                     logged = True
                     log.warning("waiting up to %d s for the store: %s", START_SECONDS_MAX, error)
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._stop.wait(), START_LOOK_SECONDS)
+                await asyncio.wait_for(self._stop.wait(), START_RETRY_SECONDS)
         return None
 
     def _config(self, app: Any, *, tls: bool = True) -> uvicorn.Config:
@@ -265,17 +265,17 @@ class _ServiceRunner:
                 while server.server_state.connections:
                     await asyncio.sleep(0.02)
 
-    async def _reap(self, engine: EngineOnLoop) -> None:
+    async def _reap(self, engine: AsyncEngine) -> None:
         """Periodically expire leases and process other overdue work."""
         run = SURFACE["reap"].run()
         await self._every(self._settings.reap_seconds, lambda: engine.submit(run, OWNER, Nothing()))
 
-    async def _recover(self, engine: EngineOnLoop) -> None:
+    async def _recover(self, engine: AsyncEngine) -> None:
         """Periodically finish lite claims that were interrupted by a crash."""
         recover = SURFACE["recover_claims"].verb
 
         async def recover_once() -> None:
-            await carry_out_on_loop(recover(Nothing(), self._ordered_log), engine, OWNER)
+            await run_steps_async(recover(Nothing(), self._ordered_log), engine, OWNER)
 
         await self._every(self._settings.reap_seconds, recover_once)
 

@@ -17,10 +17,10 @@ from tessera.core.settings import Settings
 from tessera.mcp import protocol, tool_server
 from tessera.mcp.protocol import Fault, Message, Result
 from tessera.service import mcp_headers
-from tessera.service.answers import JSON, NO_STORE, NOSNIFF, Response
 from tessera.service.builtin_routes import MCP, MCP_SHORT
 from tessera.service.mcp_calls import AuthenticationFailed, Calls, RunOperation
 from tessera.service.request_parsing import Headers, check_content_type, check_no_key_in_query
+from tessera.service.responses import JSON, NO_STORE, NOSNIFF, Response
 from tessera.service.routes import Routes
 
 if TYPE_CHECKING:

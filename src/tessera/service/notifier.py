@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from tessera.core.names import ENDING_EVENTS
-from tessera.storage.port import News
+from tessera.storage.port import CommitSummary
 
 LOG: Final = "log"
 FEEDS: Final = "feeds"
@@ -43,7 +43,7 @@ class Notifier:
             if not listeners:
                 del self._waiting[name]
 
-    def on_commit(self, news: News) -> None:
+    def on_commit(self, news: CommitSummary) -> None:
         """Notify the channels affected by a commit."""
         if not self._waiting:
             return

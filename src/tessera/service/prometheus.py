@@ -25,15 +25,15 @@ from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.queue.dashboard_queries import every_queue
 from tessera.queue.models import Health, QueueConfig
-from tessera.service import answers
+from tessera.service import responses
 from tessera.service.admission import AdmissionQueue
-from tessera.service.answers import ResponseWriter, Send
 from tessera.service.builtin_routes import METRICS
 from tessera.service.key_cache import ANONYMOUS
 from tessera.service.metrics import Gauge, Metrics
 from tessera.service.request_parsing import Headers, Receive, Scope
+from tessera.service.responses import ResponseWriter, Send
 from tessera.storage.engine_metrics import EngineMetrics
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
 from tessera.upkeep import figures
 from tessera.upkeep.models import FileFigures, TimeFigures
@@ -70,7 +70,7 @@ class PrometheusExporter:
 
     def __init__(
         self,
-        engine: EngineOnLoop,
+        engine: AsyncEngine,
         metrics: Metrics,
         admission: AdmissionQueue,
         streams: Callable[[], int],
@@ -136,20 +136,20 @@ class LocalMetricsApp:
         headers = Headers(scope["headers"])
         host = (headers.last(b"host") or b"").decode("latin-1").partition(":")[0]
         if scope["path"] != METRICS or host not in LOOPBACK_NAMES:
-            response = answers.from_error(NotFound(f"this port serves only {METRICS}"))
+            response = responses.from_error(NotFound(f"this port serves only {METRICS}"))
         elif scope["method"] not in ("GET", "HEAD"):
-            response = answers.from_error(MethodNotAllowed(allow="GET, HEAD"))
+            response = responses.from_error(MethodNotAllowed(allow="GET, HEAD"))
         else:
             try:
                 accept = (headers.last(b"accept") or b"").decode("latin-1")
-                response = answers.text(*await self._exporter.page(ANONYMOUS, accept))
+                response = responses.text(*await self._exporter.page(ANONYMOUS, accept))
             except TesseraError as error:
-                response = answers.from_error(error)
+                response = responses.from_error(error)
         await response.send(send, [], scope.get("tessera.writer"))
 
     def reject_malformed(self, error: TesseraError, client: Any, writer: ResponseWriter) -> None:
         """Respond to a request that could not be parsed."""
-        answers.from_error(error).reply([], writer)
+        responses.from_error(error).reply([], writer)
 
 
 class _StaticCollector:

@@ -6,13 +6,13 @@ from typing import Final, Protocol
 
 from tessera.core import guide
 from tessera.core.errors import MethodNotAllowed
-from tessera.service import answers
-from tessera.service.answers import Response
+from tessera.service import responses
 from tessera.service.builtin_routes import GUIDE, HEALTHZ, OPENAPI
 from tessera.service.cors import Cors
 from tessera.service.openapi import document
 from tessera.service.request_parsing import check_no_key_in_query
-from tessera.storage.port import EngineOnLoop
+from tessera.service.responses import Response
+from tessera.storage.port import AsyncEngine
 
 _ALLOW: Final = "GET, HEAD, OPTIONS"
 _HEALTHY: Final = b'{"ok":true}'  # the store's health is at /v1/health
@@ -28,7 +28,7 @@ class DocumentRequest(Protocol):
 class Documents:
     """The handler for the public documents."""
 
-    def __init__(self, engine: EngineOnLoop, cors: Cors) -> None:
+    def __init__(self, engine: AsyncEngine, cors: Cors) -> None:
         self._engine = engine
         self._cors = cors
 
@@ -40,8 +40,10 @@ class Documents:
         if (response := check_read_method(request, self._cors)) is not None:
             return response
         if path == GUIDE:
-            return answers.text(guide.MEDIA_TYPE, guide.text().encode())
-        return answers.document(_HEALTHY if path == HEALTHZ else await self._engine.compute(document.encoded))
+            return responses.text(guide.MEDIA_TYPE, guide.text().encode())
+        return responses.document(
+            _HEALTHY if path == HEALTHZ else await self._engine.compute(document.encoded)
+        )
 
 
 def check_read_method(request: DocumentRequest, cors: Cors) -> Response | None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from tessera.access.grants import Caller
-from tessera.service.answers import ResponseWriter, Send
 from tessera.service.request_parsing import Headers, Receive, Scope
+from tessera.service.responses import ResponseWriter, Send
 
 
 class Request:

@@ -13,13 +13,13 @@ from typing import Final, TextIO
 
 import msgspec
 
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.names import KEY_IN_TEXT
-from tessera.core.timestamps import rfc3339, rfc3339_once
+from tessera.core.names import API_KEY_PATTERN
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import rfc3339, rfc3339_uncached
 
 _FLUSH_SECONDS: Final = 0.1
 _FLUSH_LINES: Final = 500
-_SECRET = re.compile(KEY_IN_TEXT)
+_SECRET = re.compile(API_KEY_PATTERN)
 _encode = msgspec.json.Encoder().encode
 
 
@@ -75,7 +75,7 @@ class RequestLog:
         code: str | None,
     ) -> None:
         """Log a request that took `ms` milliseconds. `status` is 0 for a disconnect or a stream."""
-        at = rfc3339_once(self._runtime.now_us())
+        at = rfc3339_uncached(self._runtime.now_us())
         if self._as_json:
             line = {
                 "at": at,

@@ -21,7 +21,7 @@ from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized, Unav
 from tessera.core.limits import BODIES_BYTES_MAX, BODY_SECONDS_MAX, JSON_BODY_BYTES_MAX
 from tessera.core.models import Model
 from tessera.core.names import IDEMPOTENCY_KEY_PATTERN
-from tessera.core.text_decoding import without_mark
+from tessera.core.text_decoding import strip_bom
 from tessera.service.duplicate_fields import check_duplicate_fields
 from tessera.surface import Row
 
@@ -232,13 +232,13 @@ def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str
     return models.convert({**path_params, **fields, **from_header}, row.ask)
 
 
-def ask_of_body(
+def params_from_body(
     row: Row, path_params: dict[str, str], fields: dict[str, str], headers: Headers, body: bytes
 ) -> Model:
     """Build an operation's parameters from the JSON body, the path and the operation's header."""
     if fields:
         raise InvalidRequest("this operation does not accept a query string")
-    document = without_mark(body) or b"{}"
+    document = strip_bom(body) or b"{}"
     if body:
         check_content_type(headers.get(b"content-type"))
         check_duplicate_fields(document, row.ask)

@@ -9,16 +9,16 @@ from http import HTTPStatus
 from itertools import count
 from typing import Any, Final
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.service import answers
-from tessera.service.answers import Pairs, Response, ResponseWriter
+from tessera.core.runtime import Runtime
+from tessera.service import responses
 from tessera.service.cors import Cors
 from tessera.service.metrics import EMPTY, OK, Metrics
 from tessera.service.request import Request
 from tessera.service.request_log import RequestLog
 from tessera.service.request_parsing import Headers
+from tessera.service.responses import Pairs, Response, ResponseWriter
 
 log = logging.getLogger("tessera.service")
 
@@ -49,9 +49,9 @@ class RequestTracker:
     def failed(self, request: Request, error: BaseException) -> Response:
         """Build the response for an error. Unexpected errors are logged and hidden from the client."""
         if isinstance(error, TesseraError):
-            return answers.from_error(error)
+            return responses.from_error(error)
         log.error("request %s failed", request.id, exc_info=error)
-        return answers.from_error(TesseraError())
+        return responses.from_error(TesseraError())
 
     def reject_malformed(self, error: TesseraError, client: Any, writer: ResponseWriter) -> None:
         """Respond to and log a request that could not be parsed."""

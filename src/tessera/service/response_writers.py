@@ -8,7 +8,7 @@ from typing import Protocol
 
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
 
-from tessera.service.answers import PLAIN, Pairs
+from tessera.service.responses import PLAIN, Pairs
 
 
 class WritableConnection(Protocol):

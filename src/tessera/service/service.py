@@ -16,18 +16,17 @@ from typing import Any
 from tessera import models
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import MethodNotAllowed, NotFound
-from tessera.core.limits import BATCHES_AT_ONCE
+from tessera.core.limits import CONCURRENT_BATCHES
 from tessera.core.models import Model
+from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.lite.local_log import LOCAL
 from tessera.lite.ordered_log import OrderedLog
 from tessera.queue import waitable
 from tessera.queue.models import Claim, ListEvents
 from tessera.queue.task_traces import of_tasks
-from tessera.service import answers, tracing
-from tessera.service.answers import Response, Send
+from tessera.service import responses, tracing
 from tessera.service.blob_routes import BlobRoutes
 from tessera.service.body_limits import check_container_count
 from tessera.service.builtin_routes import METRICS, OPEN_PATHS
@@ -49,17 +48,18 @@ from tessera.service.request_parsing import (
     ClientDisconnected,
     Receive,
     Scope,
-    ask_of_body,
     check_no_key_in_body,
     check_no_key_in_query,
+    params_from_body,
     params_from_url,
     query_fields,
 )
 from tessera.service.request_tracker import RequestTracker
+from tessera.service.responses import Response, Send
 from tessera.service.routes import BATCHES, Routes, Target
 from tessera.service.waiting import LongPolling
-from tessera.storage.operations_on_loop import carry_out_on_loop
-from tessera.storage.port import EngineOnLoop, News
+from tessera.storage.operations_async import run_steps_async
+from tessera.storage.port import AsyncEngine, CommitSummary
 from tessera.surface import SURFACE
 
 
@@ -68,7 +68,7 @@ class Service:
 
     def __init__(
         self,
-        engine: EngineOnLoop,
+        engine: AsyncEngine,
         settings: Settings,
         runtime: Runtime,
         requests: RequestLog,
@@ -105,7 +105,7 @@ class Service:
             self._metrics.record_outcome,
             spans,
         )
-        self._batches = asyncio.Semaphore(BATCHES_AT_ONCE)
+        self._batches = asyncio.Semaphore(CONCURRENT_BATCHES)
         # Trace context belongs to an asyncio task, so tracing disables the fast path.
         self.fast_path = (
             None
@@ -211,9 +211,9 @@ class Service:
         if (response := check_read_method(request, self._cors)) is not None:
             return response
         caller = request.caller = await self._authenticate(request)
-        grants.is_admin(caller)
+        grants.require_admin(caller)
         accept = (request.headers.last(b"accept") or b"").decode("latin-1")
-        return answers.text(*await self.exporter.page(caller, accept))
+        return responses.text(*await self.exporter.page(caller, accept))
 
     async def _caller(self, request: Request, target: Target) -> Caller:
         return ANONYMOUS if target.row.needs == "nothing" else await self._authenticate(request)
@@ -229,7 +229,7 @@ class Service:
         if row.reads:
             return params_from_url(row, path_params, fields, request.headers)
         body = await self._body(request)
-        return ask_of_body(row, path_params, fields, request.headers, body)
+        return params_from_body(row, path_params, fields, request.headers, body)
 
     async def _body(self, request: Request) -> bytes:
         whole = request.writer is not None and not request.writer.has_unread_body()
@@ -246,7 +246,7 @@ class Service:
         trace = tracing.traceparent_of(headers) if self._spans is None else self._spans.here()
         params = of_tasks(params, trace)
         result = await self._run_operation(target, caller, params, request.receive, request.is_disconnected)
-        return answers.answered(target.row, result)
+        return responses.from_result(target.row, result)
 
     async def _run_operation(
         self,
@@ -277,9 +277,7 @@ class Service:
         since_us = self._runtime.elapsed_us()
         try:
             if target.row.takes_steps:
-                return await carry_out_on_loop(
-                    target.row.verb(params, self._ordered_log), self._engine, caller
-                )
+                return await run_steps_async(target.row.verb(params, self._ordered_log), self._engine, caller)
             if target.row.reads:
                 return await self._polling.read(target, caller, params, receive)
             if isinstance(params, BATCHES):
@@ -290,7 +288,7 @@ class Service:
             if not waitable.seconds(params):  # a long poll's duration is not engine latency
                 self._metrics.record_latency(target.row.name, self._runtime.elapsed_us() - since_us)
 
-    def _on_commit(self, news: News) -> None:
+    def _on_commit(self, news: CommitSummary) -> None:
         if news.foreign or any(type_ == "key_revoked" for type_, _ in news.events):
             self._keys.forget()
         self._polling.on_commit(news)

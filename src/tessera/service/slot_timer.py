@@ -9,13 +9,13 @@ from contextlib import AbstractContextManager
 from typing import Final
 
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
 from tessera.schedules import slot_clock
 from tessera.schedules.rows import SlotClock
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.port import AsyncEngine
 from tessera.surface import SURFACE
 
 log = logging.getLogger("tessera.schedules")
@@ -26,7 +26,7 @@ CLOCK_SECONDS: Final = 0.5  # interval between checks of the wall clock, which m
 
 
 async def run_slot_timer(
-    engine: EngineOnLoop, runtime: Runtime, listening: Listening, rest_seconds: float = REST_SECONDS
+    engine: AsyncEngine, runtime: Runtime, listening: Listening, rest_seconds: float = REST_SECONDS
 ) -> None:
     """Process due schedule slots until cancelled.
 

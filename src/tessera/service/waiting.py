@@ -15,10 +15,15 @@ from functools import partial
 from typing import Any
 
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
-from tessera.core.limits import D1_NEWS_SECONDS, LITE_CLAIMS_AT_ONCE, SECOND_US, WAITERS_TICK_SECONDS
+from tessera.core.limits import (
+    CONCURRENT_LITE_CLAIMS,
+    D1_CHANGE_POLL_SECONDS,
+    SECOND_US,
+    WAITERS_TICK_SECONDS,
+)
 from tessera.core.models import Model
+from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.core.store_urls import is_d1
 from tessera.lite.models import ClaimNext, ClaimTask, Rejected
@@ -32,8 +37,8 @@ from tessera.service.notifier import FEEDS, Notifier, task_channel, until_change
 from tessera.service.request_parsing import ClientDisconnected, Receive
 from tessera.service.routes import Target
 from tessera.service.waiting_claims import WaitingClaims
-from tessera.storage.operations_on_loop import carry_out_on_loop
-from tessera.storage.port import EngineOnLoop, News
+from tessera.storage.operations_async import run_steps_async
+from tessera.storage.port import AsyncEngine, CommitSummary
 from tessera.surface import SURFACE
 
 log = logging.getLogger("tessera.service")
@@ -44,7 +49,7 @@ class LongPolling:
 
     def __init__(
         self,
-        engine: EngineOnLoop,
+        engine: AsyncEngine,
         settings: Settings,
         runtime: Runtime,
         notifier: Notifier,
@@ -63,10 +68,10 @@ class LongPolling:
             settings.claim_deadline_seconds,
             settings.claims_per_minute,
         )
-        self._lite = asyncio.Semaphore(LITE_CLAIMS_AT_ONCE)
+        self._lite = asyncio.Semaphore(CONCURRENT_LITE_CLAIMS)
         self._seconds_max = settings.claim_deadline_seconds
         # On D1 every poll is a billed request.
-        self._tick_seconds = D1_NEWS_SECONDS if is_d1(settings.store) else WAITERS_TICK_SECONDS
+        self._tick_seconds = D1_CHANGE_POLL_SECONDS if is_d1(settings.store) else WAITERS_TICK_SECONDS
         self._release = SURFACE["release"].run()
         self._waiters_by_operation: dict[str, WaitingClaims] = {}
         self._releases: set[asyncio.Future[Any]] = set()
@@ -79,7 +84,7 @@ class LongPolling:
         for waiters in self._waiters_by_operation.values():
             waiters.stop()
 
-    def on_commit(self, news: News) -> None:
+    def on_commit(self, news: CommitSummary) -> None:
         """Pass a commit's changes on to the waiting claims."""
         for waiters in self._waiters_by_operation.values():
             waiters.on_commit(news)
@@ -132,7 +137,7 @@ class LongPolling:
         try:
             if is_disconnected():
                 raise ClientDisconnected
-            return await carry_out_on_loop(target.row.verb(params, self._ordered_log), self._engine, caller)
+            return await run_steps_async(target.row.verb(params, self._ordered_log), self._engine, caller)
         finally:
             self._lite.release()
 
@@ -167,7 +172,7 @@ class LongPolling:
             with self._notifier.listening(channel) as changed:
                 result = await self._engine.read(target.run, caller, params)
                 left = (until_us - self._runtime.elapsed_us()) / SECOND_US
-                if waitable.is_enough(result) or left <= 0 or self._stopping:
+                if waitable.ends_wait(result) or left <= 0 or self._stopping:
                     return result
                 if isinstance(params, AskTask) and channel != task_channel(result.task_id):
                     channel = task_channel(result.task_id)  # the request follows a requeue

@@ -15,9 +15,9 @@ from typing import Any
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.errors import RateLimited, Unavailable
-from tessera.core.limits import LINES_PER_TICK, TRIES_PER_LINE_MAX, WAITERS_TICK_SECONDS
+from tessera.core.limits import ATTEMPTS_PER_WAITER_GROUP_MAX, WAITER_GROUPS_PER_TICK, WAITERS_TICK_SECONDS
 from tessera.queue.models import Claim, Empty
-from tessera.storage.port import News
+from tessera.storage.port import CommitSummary
 
 AttemptClaim = Callable[[Caller, Claim], Awaitable[Any]]
 Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None]  # queues, kinds, effects
@@ -83,7 +83,7 @@ class WaitingClaims:
             deadline.cancel()
             self._leave(group, waiter)
 
-    def on_commit(self, news: News) -> None:
+    def on_commit(self, news: CommitSummary) -> None:
         """Retry the claims that may find a task after a commit."""
         if news.foreign or any(type_ == "key_revoked" for type_, _ in news.events):
             self._broadcasts += 1
@@ -127,7 +127,7 @@ class WaitingClaims:
         self._ticking = None
         if self._groups:
             self._ticking = asyncio.get_running_loop().call_later(self._tick_seconds, self._tick)
-            self._offer_all(LINES_PER_TICK)
+            self._offer_all(WAITER_GROUPS_PER_TICK)
 
     def _offer_all(self, groups_max: int) -> None:
         for group in list(islice(self._groups, groups_max)):
@@ -140,7 +140,7 @@ class WaitingClaims:
         If none can start now, another attempt follows the running ones, which may have read the store before
         the change.
         """
-        if self._trying[group] < TRIES_PER_LINE_MAX:
+        if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):
                 if not waiter.trying and not waiter.future.done():
                     self._needs_retry.discard(group)

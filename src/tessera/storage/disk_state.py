@@ -13,8 +13,8 @@ from typing import Final
 
 import apsw
 
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import DISK_LOOK_SECONDS, SECOND_US
+from tessera.core.limits import DISK_CHECK_SECONDS, SECOND_US
+from tessera.core.runtime import Runtime
 
 READ_ONLY: Final = "the store's disk has become read-only: check the system log; reads still work"
 NO_PERMISSION: Final = "the store's files are not writable: check their permissions and attributes (lsattr)"
@@ -45,7 +45,7 @@ class Disk:
     def trouble(self) -> str | None:
         """Return the reason why the disk is not writable, or None. Checks at most once per millisecond."""
         now_us = self._elapsed_us()
-        if self._checked_us is None or now_us - self._checked_us >= DISK_LOOK_SECONDS * SECOND_US:
+        if self._checked_us is None or now_us - self._checked_us >= DISK_CHECK_SECONDS * SECOND_US:
             self._trouble, self._checked_us = trouble(self._path, self._index), now_us
         return self._trouble
 

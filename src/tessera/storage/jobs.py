@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
 log = logger("tessera.storage")
-_is_patient = attrgetter("patient")
+_is_patient = attrgetter("low_priority")
 AGAIN = object()  # an outcome: commit the processed overdue work, then retry in the next transaction
 
 
@@ -33,8 +33,18 @@ class Job:
     """A queued operation, with its arguments, scheduling state and outcome."""
 
     __slots__ = (
-        "answer", "args", "backlog", "number", "outcome", "patient", "presses", "provisional", "settled",
-        "since", "until", "verb",
+        "answer",
+        "args",
+        "backlog",
+        "low_priority",
+        "number",
+        "outcome",
+        "overdue_processed",
+        "provisional",
+        "since",
+        "until",
+        "urgent",
+        "verb",
     )  # fmt: skip
 
     def __init__(
@@ -45,10 +55,10 @@ class Job:
         self.answer = answer
         self.outcome: Any = None
         self.provisional = getattr(verb, "provisional", False)
-        self.patient = getattr(verb, "patient", False)  # low priority
-        self.presses = getattr(verb, "presses", False)  # high priority
+        self.low_priority = getattr(verb, "low_priority", False)  # low priority
+        self.urgent = getattr(verb, "urgent", False)  # high priority
         self.number = 0  # the commit that must be on disk before the outcome is delivered
-        self.settled = 0
+        self.overdue_processed = 0
         self.backlog: Backlog | None = None  # set between the operation's transactions
         self.since: int | None = None  # when the job first found the store locked by another process
         self.until: int | None = None  # deadline for waiting on an unreachable database

@@ -55,7 +55,7 @@ Answer = TypeVar("Answer")
 Operation = Generator[Step, Any, Answer]
 
 
-def carry_out(
+def run_steps(
     operation: Operation[Answer],
     engine: Engine,
     caller: object,

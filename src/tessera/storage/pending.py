@@ -12,7 +12,7 @@ from typing import Any
 
 from tessera.core.names import EVENT_NUMBER, EVENT_TYPES
 from tessera.core.states import READY, STATES
-from tessera.storage.port import News
+from tessera.storage.port import CommitSummary
 
 EVENT_FIELDS = ("at", "type", "queue", "task_id", "worker", "fencing_token", "key_id", "data")
 
@@ -49,9 +49,9 @@ class Pending:
         due, self._due = self._due, []
         return due
 
-    def news(self, name_of: Callable[[int], str], *, foreign: bool = False) -> News:
+    def news(self, name_of: Callable[[int], str], *, foreign: bool = False) -> CommitSummary:
         """Summarize the transaction's changes. `name_of` maps a queue number to its name."""
-        return News(
+        return CommitSummary(
             ready=frozenset(name_of(queue) for queue in self.ready),
             events=[(EVENT_TYPES[event[1]], event[3]) for event in self.events],
             foreign=foreign,
@@ -61,9 +61,9 @@ class Pending:
 class PendingTransaction(ABC):
     """The `Transaction` methods that only add to the buffers."""
 
-    __slots__ = ("_after", "_counts", "_events", "_ready", "passed_over", "settled", "wrote")
+    __slots__ = ("_after", "_counts", "_events", "_ready", "overdue_processed", "passed_over", "wrote")
 
-    settled: int
+    overdue_processed: int
     wrote: bool
     writable = True
 
@@ -79,13 +79,13 @@ class PendingTransaction(ABC):
     def now(self) -> int:
         """The operation's timestamp in microseconds."""
 
-    def count(self, queue: int, came_from: int | None, goes_to: int | None, tasks: int = 1) -> None:
+    def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         counts = self._counts[queue]
-        if came_from is not None:
-            counts[came_from] -= tasks
-        if goes_to is not None:
-            counts[goes_to] += tasks
-        if goes_to == READY:
+        if old_state is not None:
+            counts[old_state] -= tasks
+        if new_state is not None:
+            counts[new_state] += tasks
+        if new_state == READY:
             self._ready.add(queue)
 
     def event(
@@ -105,7 +105,7 @@ class PendingTransaction(ABC):
     def ready(self, queue: int) -> None:
         self._ready.add(queue)
 
-    def pass_over(self, queue: int) -> None:
+    def skip_overdue(self, queue: int) -> None:
         self.passed_over.add(queue)
 
     def after_commit(self, callback: Callable[[], None]) -> None:

@@ -1,6 +1,6 @@
 """The interfaces that every storage engine implements.
 
-Operations use `Transaction`. The library, CLI and service use `Engine` or `EngineOnLoop`.
+Operations use `Transaction`. The library, CLI and service use `Engine` or `AsyncEngine`.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
+from tessera.core.runtime import Runtime
 from tessera.storage.engine_metrics import EngineMetrics
 
 
@@ -21,7 +21,7 @@ class Transaction(Protocol):
     An operation must do all its reads before its first write, and must not raise an error after it.
     """
 
-    settled: int  # the number of overdue items processed so far for this operation
+    overdue_processed: int  # the number of overdue items processed so far for this operation
     writable: bool  # False if the store is known to reject writes
 
     @property
@@ -49,10 +49,10 @@ class Transaction(Protocol):
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
         """Run a write statement for each of `rows`, allowing it to change nothing."""
 
-    def count(self, queue: int, came_from: int | None, goes_to: int | None, tasks: int = 1) -> None:
+    def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         """Record a state change in the queue's task counts, which are written just before the commit.
 
-        `came_from` is None for new tasks, and `goes_to` is None for removed tasks.
+        `old_state` is None for new tasks, and `new_state` is None for removed tasks.
         """
 
     def event(
@@ -73,13 +73,13 @@ class Transaction(Protocol):
     def quiet(self, queue: int) -> bool:
         """Return True if the queue is known to have no overdue work, or if that work was skipped."""
 
-    def pass_over(self, queue: int) -> None:
+    def skip_overdue(self, queue: int) -> None:
         """Skip the queue's overdue work for this operation.
 
         Use this if another transaction is about to process that work, or if its rows are damaged.
         """
 
-    def quiet_until(self, queue: int, at: int) -> None:
+    def nothing_due_before(self, queue: int, at: int) -> None:
         """Record that nothing in the queue is due before `at`. A later `alarm` can move that time earlier."""
 
     def ready(self, queue: int) -> None:
@@ -90,7 +90,7 @@ class Transaction(Protocol):
 
 
 Verb = Callable[..., Any]  # called as operation(tx, runtime, caller, request)
-Settle = Callable[[Transaction, Runtime], int]  # processes overdue work and returns the number of items
+OverdueStep = Callable[[Transaction, Runtime], int]  # processes overdue work and returns the number of items
 
 
 class Answer(Protocol):
@@ -112,8 +112,8 @@ class Engine(Protocol):
         Optional attributes of `verb` affect scheduling:
 
         - `provisional`: the result may be returned before it is on disk. A later operation's sync covers it.
-        - `patient`: the operation runs after other queued operations.
-        - `presses`: the operation may run ahead of other queued operations.
+        - `low_priority`: the operation runs after other queued operations.
+        - `urgent`: the operation may run ahead of other queued operations.
         """
 
     def read(self, query: Verb, *args: Any) -> Any:
@@ -123,7 +123,7 @@ class Engine(Protocol):
         """Finish running operations and close the store."""
 
 
-class News(Struct, frozen=True):
+class CommitSummary(Struct, frozen=True):
     """A summary of what a commit changed, used to wake waiting requests."""
 
     ready: frozenset[str] = frozenset()  # names of the queues that gained a claimable task
@@ -131,7 +131,7 @@ class News(Struct, frozen=True):
     foreign: bool = False  # another process has written, so anything may have changed
 
 
-class EngineOnLoop(Protocol):
+class AsyncEngine(Protocol):
     """An engine for callers on one event loop, with awaitable results and commit notifications."""
 
     meter: EngineMetrics
@@ -152,7 +152,7 @@ class EngineOnLoop(Protocol):
     def compute(self, work: Callable[[], Any]) -> Awaitable[Any]:
         """Run a function in a worker thread."""
 
-    def watch(self, callback: Callable[[News], None]) -> None:
+    def watch(self, callback: Callable[[CommitSummary], None]) -> None:
         """Register a callback to run on the loop after each commit that changed something."""
 
     def close(self) -> None:
@@ -167,13 +167,13 @@ class Overdue(Exception):
     step may find nothing left to do, and steps may be dropped after a rollback.
     """
 
-    def __init__(self, settle: Settle, *more: Settle) -> None:
+    def __init__(self, settle: OverdueStep, *more: OverdueStep) -> None:
         super().__init__("overdue work must be processed first")
         self.settle = settle
         self.more = more
 
 
-class NotThereYet(Unavailable):
+class StoreStarting(Unavailable):
     """The store cannot be opened yet, because its database or network is still starting."""
 
 

@@ -15,4 +15,4 @@ class ReadOnly:
         raise AssertionError("a read-only operation must not write")
 
     write = save = save_all = save_any = count = event = ready = after_commit = _reject
-    alarm = quiet = pass_over = quiet_until = _reject
+    alarm = quiet = skip_overdue = nothing_due_before = _reject

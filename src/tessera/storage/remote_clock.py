@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import threading
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import CLOCK_STEP_US
+from tessera.core.runtime import Runtime
 
 
 class Clock:

@@ -14,7 +14,7 @@ from tessera.core.limits import READERS_MAX
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.forks import USED_BY_PARENT, keep_alive, register_fork_hooks
 from tessera.storage.jobs import Job, answer, resolve
-from tessera.storage.port import Answer, News, Verb
+from tessera.storage.port import Answer, CommitSummary, Verb
 
 Deliver = Callable[[list[Job]], None]  # passes the outcomes of finished jobs to their callers
 
@@ -28,7 +28,7 @@ class Backend(Protocol):
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
         """Return a function that runs a read-only operation. Its timeout, if any, starts now."""
 
-    def listen(self, callback: Callable[[News], None]) -> None:
+    def listen(self, callback: Callable[[CommitSummary], None]) -> None:
         """Call `callback`, from any thread, after commits by this or another process."""
 
     def drain(self) -> None:
@@ -93,7 +93,7 @@ class RemoteEngine(_BaseEngine):
 
 
 class RemoteLoopEngine(_BaseEngine):
-    """An `EngineOnLoop` for a remote database. Call its methods only from the loop's thread."""
+    """An `AsyncEngine` for a remote database. Call its methods only from the loop's thread."""
 
     def __init__(
         self, backend: Callable[[Deliver], Backend], meter: EngineMetrics, loop: asyncio.AbstractEventLoop
@@ -128,10 +128,10 @@ class RemoteLoopEngine(_BaseEngine):
             return future
         return self._loop.run_in_executor(self._read_pool, work)
 
-    def watch(self, callback: Callable[[News], None]) -> None:
+    def watch(self, callback: Callable[[CommitSummary], None]) -> None:
         """Call `callback` on the loop after each commit, by any process, that changed something."""
 
-        def on_loop(news: News) -> None:
+        def on_loop(news: CommitSummary) -> None:
             if self._closed_reason is None:
                 self._loop.call_soon_threadsafe(callback, news)
 

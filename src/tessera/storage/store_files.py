@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core import disk_sync
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, NotFound, Unavailable
+from tessera.core.runtime import Runtime
 
 fsync = disk_sync.fsync  # a module attribute, so that tests can replace it
 SIDECARS = ("-wal", "-shm", "-journal")  # suffixes of the files that SQLite keeps next to a database
@@ -110,15 +110,15 @@ def sync(file: str) -> None:
 
 def sync_directory_of(file: str) -> None:
     """Flush the directory that contains `file` to disk."""
-    sync(str(folder_of(file)))
+    sync(str(directory_of(file)))
 
 
-def folder_of(file: str) -> Path:
+def directory_of(file: str) -> Path:
     """Return the directory that contains `file`, with symlinks resolved."""
     return Path(file).resolve().parent
 
 
-def put_in_place(name: str, file: str, *, replace: bool) -> None:
+def move_into_place(name: str, file: str, *, replace: bool) -> None:
     """Durably move the synced file `name` to `file`.
 
     Without `replace`, raises `InvalidRequest` if `file` exists, even if it was created after an earlier
@@ -131,7 +131,7 @@ def put_in_place(name: str, file: str, *, replace: bool) -> None:
     sync_directory_of(file)
 
 
-def refuse_taken(file: str) -> None:
+def require_absent(file: str) -> None:
     """Raise `InvalidRequest` if the path already exists."""
     if os.path.lexists(file):
         raise InvalidRequest(f"{file} already exists: choose another path, or use --force")
@@ -141,12 +141,12 @@ def _link(name: str, file: str) -> None:
     try:
         os.link(name, file)
     except FileExistsError:
-        refuse_taken(file)
+        require_absent(file)
         raise
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EMLINK):
             raise
-        refuse_taken(file)
+        require_absent(file)
         os.rename(name, file)  # the file system does not support hard links
 
 

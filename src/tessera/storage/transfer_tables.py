@@ -18,7 +18,7 @@ from tessera.storage.sqlite.migrate import migrations, schema
 Row = tuple[Any, ...]
 MARK: Final = "moving"  # the `meta` row that marks an incomplete copy and identifies its source
 # small tables that a new store already has rows in; copied whole
-WHOLE: Final = frozenset({"migrations", "meta"})
+SMALL_TABLES: Final = frozenset({"migrations", "meta"})
 DERIVED: Final = ("nouns_words", "reflexes_words", "reflexes_parts")  # indexes that are rebuilt, not copied
 _DOCUMENTS: Final = frozenset(
     {"bytes", "brief", "output", "value", "payload", "input", "input_schema", "text", "message", "checkpoint"}

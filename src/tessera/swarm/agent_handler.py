@@ -12,7 +12,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.temporary_folders import Scratch
+from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
 from tessera.swarm import commit_check, editable_installs, task_prompt
@@ -71,7 +71,7 @@ class AgentHandler(WorktreeHandler):
         self, context: Context, saved: Checkpoint, prompt: str, used: Used
     ) -> str | Request | None:
         budget, job, turn = self._budget(saved), ModelJob(context), None
-        with Scratch(FOLDERS) as scratch:
+        with TemporaryDirectory(FOLDERS) as scratch:
             conversation = Conversation(
                 self._agents[saved.program].program,
                 Path(saved.worktree.path),

@@ -12,14 +12,14 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.swarm.permissions import ALLOW, ANSWER_SCHEMA
 from tessera.swarm.task_costs import TOKENS, USD, amount
-from tessera.triage.causes import cause_of, telling_line
+from tessera.triage.causes import cause_of, error_summary
 
 QUEUE: Final = "agent-limits"  # of the questions about budgets; the pauses of accounts are on it, too
 ACCOUNT: Final = "account:"
@@ -149,7 +149,7 @@ class AgentLimits:
         if self._stopped_by is not None:
             what = (
                 f"May the agents of {self._worker} go on? {STOP_AFTER_TASKS} tasks in a row have failed with:"
-                f" {telling_line(self._error)[:ERROR_CHARS_SHOWN]}"
+                f" {error_summary(self._error)[:ERROR_CHARS_SHOWN]}"
             )
             with suppress(Forbidden, NotFound):  # under this key nobody can be asked
                 if self._answer(self._stopped_by, what) != ALLOW:

@@ -25,7 +25,7 @@ from acp.schema import (
 from msgspec import Struct
 
 from tessera.core.names import VERSION
-from tessera.core.process_group import Leash
+from tessera.core.process_group import Watchdog
 from tessera.swarm import strays
 from tessera.swarm.permissions import ALLOW, REFUSE, TOOL_SERVER, Request, request_of
 from tessera.swarm.programs import Program
@@ -83,7 +83,7 @@ class Conversation:
         self._tell = tell
         self._over_budget = over_budget
         self._process: asyncio.subprocess.Process | None = None
-        self._leash: Leash | None = None
+        self._leash: Watchdog | None = None
         self._turn_running: asyncio.Future[Any] | None = None
         self._unanswered: Request | None = None
         self._said: list[str] = []
@@ -99,7 +99,7 @@ class Conversation:
     async def start(self, env: Mapping[str, str]) -> None:
         """Start the program. Raises `CannotStart`."""
         logging.getLogger("acp").setLevel(logging.CRITICAL)  # it logs each message that it does not know
-        self._leash = Leash()
+        self._leash = Watchdog()
         with self._log.open("ab") as log:
             try:
                 self._process = await asyncio.create_subprocess_exec(
@@ -219,7 +219,7 @@ class Conversation:
         """End the turn, then the process and all that it has started."""
         if self._process is None:
             if self._leash is not None:
-                self._leash.let_go()
+                self._leash.stop_watching()
             return
         if self._turn_running is not None and not self._turn_running.done():
             with suppress(Exception):
@@ -236,7 +236,7 @@ class Conversation:
             await asyncio.wait_for(self._process.wait(), GRACE_SECONDS)
         self._signal(signal.SIGKILL)
         if self._leash is not None:
-            self._leash.let_go()
+            self._leash.stop_watching()
         await self._process.wait()
         await asyncio.to_thread(strays.end_of_worktree, str(self._folder))
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.process_group import Leash
+from tessera.core.process_group import Watchdog
 from tessera.swarm import editable_installs, strays
 from tessera.swarm.repository import Repository
 from tessera.worker import Context, Failed
@@ -24,7 +24,7 @@ async def run(check: str, repository: Repository, folder: Path, context: Context
     env = (
         os.environ | strays.marks(folder) | editable_installs.environment(repository.root, folder, os.environ)
     )
-    log, leash = repository.folder("landing.log"), Leash()
+    log, leash = repository.folder("landing.log"), Watchdog()
     try:
         with log.open("wb") as file:
             process = await asyncio.create_subprocess_shell(
@@ -45,7 +45,7 @@ async def run(check: str, repository: Repository, folder: Path, context: Context
                 os.killpg(process.pid, signal.SIGKILL)
             await process.wait()
     finally:
-        leash.let_go()
+        leash.stop_watching()
     await asyncio.to_thread(strays.end_of_worktree, str(folder))
     if code in (-signal.SIGKILL, 128 + signal.SIGKILL):  # the second is how a shell tells it
         raise Failed(f"`{check}` was killed, which says nothing about the branch. Is memory short?")

@@ -12,7 +12,7 @@ from pathlib import Path
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import JOB_ENDED
-from tessera.core.temporary_folders import sweep
+from tessera.core.temporary_directories import sweep
 from tessera.library import Tessera
 from tessera.swarm import strays
 from tessera.swarm.live import listing

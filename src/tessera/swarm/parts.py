@@ -10,8 +10,8 @@ from pathlib import Path
 
 import msgspec
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import WORKER_CHARS_MAX
+from tessera.core.runtime import Runtime
 from tessera.core.settings import from_environ
 from tessera.swarm.swarm_file import Agents, Swarm
 from tessera.wake import Client, WakeError, gita_registry

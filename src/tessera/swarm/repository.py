@@ -14,8 +14,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.runtime import real_runtime
 from tessera.swarm import git_locks
 
 FOLDER: Final = ".tessera"  # in the repository's root; git ignores it

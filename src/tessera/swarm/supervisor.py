@@ -11,11 +11,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest
 from tessera.core.file_lock import locked, try_lock
 from tessera.core.limits import SECOND_US
-from tessera.core.process_group import Leash
+from tessera.core.process_group import Watchdog
+from tessera.core.runtime import Runtime
 from tessera.swarm.programs import TESSERA
 from tessera.wake.processes import started
 
@@ -37,7 +37,7 @@ class Part:
         self._env = env
         self._runtime = runtime
         self._process: subprocess.Popen[bytes] | None = None
-        self._leash: Leash | None = None
+        self._leash: Watchdog | None = None
         self._started_us = 0
         self._start_at_us = 0
         self._is_finishing = False
@@ -92,7 +92,7 @@ class Part:
             self._forget()
 
     def _start(self, now_us: int) -> None:
-        self._leash = Leash()
+        self._leash = Watchdog()
         self._process = subprocess.Popen(  # noqa: S603
             [*TESSERA, *self._words],
             env=self._env,
@@ -104,7 +104,7 @@ class Part:
 
     def _forget(self) -> None:
         if self._leash is not None:
-            self._leash.let_go()
+            self._leash.stop_watching()
         self._process = self._leash = None
 
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import EFFECT_CLASSES
+from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.swarm import landing, leftovers, pages_key, parts, supervisor
 from tessera.swarm.live import session

@@ -10,8 +10,8 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.queue.models import Lease
 from tessera.swarm import checkpoint, commit_check, landing, submodules, task_prompt

@@ -28,7 +28,7 @@ _cached: Final[
 ] = {}  # by the error's hash: the web UI groups the same errors every few seconds
 
 
-def telling_line(error: str | None) -> str:
+def error_summary(error: str | None) -> str:
     """Summarize an error in one line: its exception, its first failed test or its first error message."""
     if truncated := _TRUNCATED.match(error or ""):
         error = truncated[1]
@@ -70,7 +70,7 @@ def truncate_error(error: str, *, keep_end: bool = False) -> str:
     cause = cause_of(whole)
     if cause_of(plain := part(ERROR_BYTES_MAX)) == cause:
         return plain
-    header = f"{telling_line(whole)}\n[truncated; cause {cause}]\n"
+    header = f"{error_summary(whole)}\n[truncated; cause {cause}]\n"
     return header + part(ERROR_BYTES_MAX - len(header.encode()))
 
 
@@ -79,8 +79,8 @@ def error_excerpt(error: str) -> str:
     beginning = error[:ERROR_SHOWN_CHARS_MAX]
     if beginning == error:
         return error
-    summary = telling_line(error)
-    return beginning if telling_line(beginning) == summary else summary
+    summary = error_summary(error)
+    return beginning if error_summary(beginning) == summary else summary
 
 
 def _sha256(text: str) -> bytes:

@@ -9,8 +9,8 @@ import msgspec
 from msgspec import Struct
 
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import INTEGER_MAX, JOBS_LOOKED_MAX
+from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.queue import removed_tasks, tasks
 from tessera.storage.port import Transaction
@@ -55,9 +55,9 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
         since=since,
         until=until,
         queues=queues,
-        limit=JOBS_LOOKED_MAX + 1,
+        limit=JOBS_SCANNED_MAX + 1,
     )
-    jobs, whole = [_spent(row) for row in rows[:JOBS_LOOKED_MAX]], len(rows) <= JOBS_LOOKED_MAX
+    jobs, whole = [_spent(row) for row in rows[:JOBS_SCANNED_MAX]], len(rows) <= JOBS_SCANNED_MAX
     if whole:
         removed: list[RemovedJobs] = tx.all(
             "costs_of_removed", since=since // removed_tasks.DAY_US, queues=queues
@@ -72,7 +72,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
         days=sorted(days, key=lambda cost: cost.name, reverse=True),
         looked=sum(job.jobs for job in jobs),
         whole=whole,
-        tokens=sum(tokens_in(row.usage) for row in rows[:JOBS_LOOKED_MAX]),
+        tokens=sum(tokens_in(row.usage) for row in rows[:JOBS_SCANNED_MAX]),
     )
 
 

@@ -13,16 +13,16 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL
+from tessera.core.runtime import Runtime
 from tessera.core.states import READY, STATES, WAITING
 from tessera.limits import task_groups
 from tessera.queue import briefs, event_log, handover, tasks, titles, transitions, unique_tasks
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
-from tessera.triage.changing import each_allowed, new_id
+from tessera.triage.bulk_changes import each_allowed, new_id
 from tessera.triage.models import Edited, EditTasks
 from tessera.triage.rows import EditRow
 
@@ -61,7 +61,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     skipped if it is leased or has ended, or, for an undo, if it was edited again since. `passed_over` gives
     the reason.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     brief = None if bytes(request.brief) == bytes(NULL) else briefs.accepted(request.brief, "brief")
     given = [name for name in FIELDS if getattr(request, name) is not None] + ["brief"] * (brief is not None)
     if bool(given) == (request.undo is not None):
@@ -101,14 +101,14 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 
 
 def _may_edit(caller: Caller, row: TaskRow) -> None:
-    grants.holds_effect(caller, row.effect)
+    grants.require_effect_class(caller, row.effect)
     if row.state not in (READY, WAITING):
         raise InvalidState(f"the task is {STATES[row.state]}, not ready or waiting")
 
 
 def _target(tx: Transaction, caller: Caller, name: str) -> QueueRow:
-    queue = tasks.queue_known(tx, caller, name)
-    grants.covers_queue(caller, name)
+    queue = tasks.get_queue(tx, caller, name)
+    grants.require_queue_access(caller, name)
     return queue
 
 
@@ -201,7 +201,7 @@ def _where_allowed(
         try:
             if edit.after.queue != edit.before.queue:
                 source, target = tasks.queue_of(tx, edit.before), tasks.queue_of(tx, edit.after)
-                grants.covers_task(caller, target.name, edit.before.kind)
+                grants.require_task_access(caller, target.name, edit.before.kind)
                 if source.workspace_id is not None or target.workspace_id is not None:
                     raise Forbidden("tasks cannot move into or out of a workspace's queue")
             allowed.append(edit)

@@ -12,7 +12,7 @@ from itertools import islice
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
-from tessera.core.limits import INTEGER_MAX, TASKS_LOOKED_MAX, TEXT_LOOKED_BYTES_MAX, VERIFY_BYTES_PAGE
+from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, TEXT_SCANNED_BYTES_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import EFFECT_RANK
 from tessera.core.states import DEAD, STATE_NUMBER, STATES
 from tessera.core.timestamps import instant_us
@@ -91,7 +91,7 @@ class TaskScan:
         Afterwards, `ended` is true if no tasks are left to scan.
         """
         size = _FIRST_CHUNK
-        while self.scanned < TASKS_LOOKED_MAX and self._bytes < TEXT_LOOKED_BYTES_MAX:
+        while self.scanned < TASKS_SCANNED_MAX and self._bytes < TEXT_SCANNED_BYTES_MAX:
             rows = self._rows(last, size)
             for chunk in _slices(rows, VERIFY_BYTES_PAGE if self._words else _CHUNK):
                 matches = self._matching(chunk)
@@ -100,7 +100,7 @@ class TaskScan:
                     self.last = row
                     if row.serial in matches:
                         yield row
-                if self._bytes >= TEXT_LOOKED_BYTES_MAX:
+                if self._bytes >= TEXT_SCANNED_BYTES_MAX:
                     break
             else:
                 if len(rows) < size:

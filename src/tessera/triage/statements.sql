@@ -177,7 +177,7 @@ from events e join queues q on q.queue = e.queue
 where e.seq > :after and e.seq <= :until and e.type = :submitted
   and e.data like :succeeded group by q.name, e.at / 60000000;
 
--- name: settled_dead
+-- name: resolved_dead
 -- row: HandledDead
 -- The dead tasks that were dismissed or belong to a lineage, among the newest of each lane.
 select q.name, t.serial, t.cancel_reason

@@ -116,7 +116,7 @@ where a.subject = 'dead ' || :cause and a.closed_at is null
 select n.serial, convert_to(n.text, 'UTF8') as text
 from json_array_elements_text(cast(:serials as json)) j (value) join notes n on n.serial = j.value::bigint;
 
--- name: settled_dead
+-- name: resolved_dead
 -- row: HandledDead
 -- The dead tasks that were dismissed or belong to a lineage, among the newest of each lane.
 select q.name, t.serial, t.cancel_reason

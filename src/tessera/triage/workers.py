@@ -8,25 +8,25 @@ from collections.abc import Sequence
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import (
     LAPSES_SEARCHED_MAX,
     LAPSES_SHOWN_SECONDS,
-    LEASES_LOOKED_MAX,
+    LEASES_SCANNED_MAX,
     PAGE_MAX,
     SECOND_US,
 )
 from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.timestamps import rfc3339
 from tessera.handover.rows import OverviewRow
 from tessera.limits import resources
 from tessera.queue import tasks
-from tessera.queue.dashboard_queries import first_line_at
+from tessera.queue.dashboard_queries import first_event_at
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
-from tessera.triage.finding import overview_rows, titles
 from tessera.triage.models import AskWorkers, HeldTask, Workers, WorkerView
+from tessera.triage.search import overview_rows, titles
 
 
 def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorkers) -> Workers:
@@ -38,13 +38,13 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     rows: list[TaskRow] = tx.all(
         "tasks_page_of",
         after=0,
-        limit=LEASES_LOOKED_MAX + 1,
+        limit=LEASES_SCANNED_MAX + 1,
         queues=queues,
         kind=None,
         states=json_text([LEASED]),
     )
     held: dict[str, list[TaskRow]] = {}
-    for row in rows[:LEASES_LOOKED_MAX]:
+    for row in rows[:LEASES_SCANNED_MAX]:
         if row.worker is not None:
             held.setdefault(row.worker, []).append(row)
     lapses = _lapses(tx, caller)
@@ -67,7 +67,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
             )
             for name in page
         ],
-        whole=len(rows) <= LEASES_LOOKED_MAX,
+        whole=len(rows) <= LEASES_SCANNED_MAX,
         next=page[-1] if len(page) < len(names) else None,
     )
 
@@ -76,17 +76,19 @@ def _lapses(tx: Transaction, caller: Caller) -> Sequence[EventRow]:
     """Return the events of leases that expired in the last hour, latest first."""
     last = tx.one("last_seq").value or 0
     hour_ago = tx.now - LAPSES_SHOWN_SECONDS * SECOND_US
-    first = max(first_line_at(tx, hour_ago, last), last - LAPSES_SEARCHED_MAX)
+    first = max(first_event_at(tx, hour_ago, last), last - LAPSES_SEARCHED_MAX)
     events: list[EventRow] = tx.all(
         "events_of_type",
         first=first,
         until=last + 1,
         type=EVENT_NUMBER["lease_lapsed"],
-        limit=LEASES_LOOKED_MAX,
+        limit=LEASES_SCANNED_MAX,
     )
-    in_sight = {queue.name for queue in tasks.queues_in_sight(tx, caller)}
+    is_visible = {queue.name for queue in tasks.visible_queues(tx, caller)}
     return [
-        event for event in events if event.queue in in_sight and grants.sees_queue(caller, event.queue or "")
+        event
+        for event in events
+        if event.queue in is_visible and grants.sees_queue(caller, event.queue or "")
     ]
 
 

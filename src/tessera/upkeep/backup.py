@@ -11,10 +11,10 @@ from dataclasses import replace
 from typing import NoReturn
 
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.core.progress import Tell, quietly
+from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.rows import Numbers
+from tessera.core.runtime import Runtime
 from tessera.core.settings import log_from_environ
 from tessera.core.timestamps import rfc3339_or_none
 from tessera.lite.local_log import LOCAL
@@ -22,10 +22,10 @@ from tessera.lite.models import MadeTopic, TopicsVerified
 from tessera.lite.ordered_log import OrderedLog
 from tessera.lite.verify_topics import verify_topics
 from tessera.storage import store_files
-from tessera.storage.operations import carry_out
+from tessera.storage.operations import run_steps
 from tessera.storage.port import Engine, Transaction
 from tessera.storage.sqlite import backup_copy
-from tessera.storage.sqlite.readers import look_at_file
+from tessera.storage.sqlite.readers import query_file
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.upkeep.models import BackedUp, Epoch, Restored, Verified
 from tessera.upkeep.new_epoch import store_restored
@@ -39,9 +39,9 @@ class BaseKeeper:
         self._engine = engine
         self._log = log
 
-    def verify(self, tell: Tell, roots: Sequence[str] = ()) -> Verified:
+    def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> Verified:
         """Check the store's integrity."""
-        verified: Verified = self._engine.read(verify, tell, roots)
+        verified: Verified = self._engine.read(verify, on_progress, roots)
         return verified
 
     def new_epoch(self) -> Epoch:
@@ -51,17 +51,19 @@ class BaseKeeper:
 
     def make_topic(self) -> MadeTopic:
         """Create a topic for a role in the ordered log that decides lite claims."""
-        return MadeTopic(carry_out(self._log.make_topic(), self._engine, OWNER))
+        return MadeTopic(run_steps(self._log.make_topic(), self._engine, OWNER))
 
-    def verify_topics(self, topic_id: str | None, mirror: str | None, tell: Tell) -> TopicsVerified:
+    def verify_topics(
+        self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
+    ) -> TopicsVerified:
         """Verify one lite claim topic, or all of them, and compare the winners with the store's claims."""
         if mirror is None:
-            return carry_out(verify_topics(topic_id, self._log, tell), self._engine, OWNER)
+            return run_steps(verify_topics(topic_id, self._log, on_progress), self._engine, OWNER)
         from tessera.lite.hedera_mirror import MirrorLog  # not needed for the built-in log
 
         log = MirrorLog(mirror, log_from_environ(os.environ).hedera_account)
         try:
-            return carry_out(verify_topics(topic_id, log, tell), self._engine, OWNER)
+            return run_steps(verify_topics(topic_id, log, on_progress), self._engine, OWNER)
         finally:
             log.close()
 
@@ -74,15 +76,15 @@ class Keeper(BaseKeeper):
         self._path = path
         self._runtime = runtime
 
-    def backup(self, file: str, *, force: bool, unsound: bool, tell: Tell) -> BackedUp:
+    def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> BackedUp:
         """Write a verified copy of the store to `file`."""
-        return backup(self._path, file, self._runtime, force=force, unsound=unsound, tell=tell)
+        return backup(self._path, file, self._runtime, force=force, unsound=unsound, on_progress=on_progress)
 
 
 class DatabaseKeeper(BaseKeeper):
     """Maintenance operations for an open PostgreSQL store."""
 
-    def backup(self, file: str, *, force: bool, unsound: bool, tell: Tell) -> NoReturn:
+    def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> NoReturn:
         """Raise `InvalidRequest`, pointing to PostgreSQL's own backup tools."""
         raise InvalidRequest(
             "use PostgreSQL's own tools to back up this store: `pg_dump --format=custom` for a snapshot, or "
@@ -97,7 +99,7 @@ def backup(
     *,
     force: bool = False,
     unsound: bool = False,
-    tell: Tell = quietly,
+    on_progress: ProgressCallback = ignore_progress,
 ) -> BackedUp:
     """Copy a snapshot of the store at `path`, which may be in use, to `file`.
 
@@ -107,15 +109,15 @@ def backup(
     """
     _check_backup_paths(path, file, force)
     with backup_copy.refusals(), store_files.partial(file, runtime, 0o600) as temporary:
-        backup_copy.copy(path, temporary, tell)
+        backup_copy.copy(path, temporary, on_progress)
         runtime.reach("backup.copied")
         store_files.sync(temporary)
-        verified, numbers = look_at_file(temporary, runtime, _verify_copy, tell)
+        verified, numbers = query_file(temporary, runtime, _verify_copy, on_progress)
         if not (verified.ok or unsound):
             raise verification_error(verified, "no backup was made because the store failed verification")
         size = os.stat(temporary).st_size
         runtime.reach("backup.checked")
-        store_files.put_in_place(temporary, file, replace=force)
+        store_files.move_into_place(temporary, file, replace=force)
         runtime.reach("backup.placed")
     return BackedUp(file, size, numbers.last_seq, rfc3339_or_none(numbers.last_event_at), verified)
 
@@ -127,7 +129,7 @@ def restore(
     *,
     force: bool = False,
     unsound: bool = False,
-    tell: Tell = quietly,
+    on_progress: ProgressCallback = ignore_progress,
 ) -> Restored:
     """Restore the backup `file` as the store at `path`.
 
@@ -141,9 +143,9 @@ def restore(
         backup_copy.target(path) as target,
         store_files.partial(path, runtime, store_files.mode_of(path)) as temporary,
     ):
-        backup_copy.copy(file, temporary, tell)
+        backup_copy.copy(file, temporary, on_progress)
         runtime.reach("restore.copied")
-        epoch = _begin_epoch(temporary, runtime, target.outlived, unsound, tell)
+        epoch = _begin_epoch(temporary, runtime, target.previous, unsound, on_progress)
         store_files.sync(temporary)
         runtime.reach("restore.synced")
         replaced = os.path.lexists(path)
@@ -152,26 +154,32 @@ def restore(
 
 
 def _begin_epoch(
-    temporary: str, runtime: Runtime, outlived: backup_copy.Outlived, unsound: bool, tell: Tell
+    temporary: str,
+    runtime: Runtime,
+    previous: backup_copy.PreviousState,
+    unsound: bool,
+    on_progress: ProgressCallback,
 ) -> Epoch:
     """Verify the temporary copy of a backup and start a new epoch in it."""
 
     def now_us() -> int:
-        return max(runtime.now_us(), outlived.last_instant)
+        return max(runtime.now_us(), previous.last_instant)
 
     engine = DirectEngine(temporary, replace(runtime, now_us=now_us))
     try:
-        verified: Verified = engine.read(verify, tell)
+        verified: Verified = engine.read(verify, on_progress)
         if not (verified.ok or unsound):
             raise verification_error(verified, "nothing was restored because the backup failed verification")
-        epoch: Epoch = engine.submit(store_restored, outlived.highest, outlived.revoked).result()
+        epoch: Epoch = engine.submit(store_restored, previous.highest, previous.revoked).result()
         return epoch
     finally:
         engine.close()
 
 
-def _verify_copy(tx: Transaction, runtime: Runtime, tell: Tell) -> tuple[Verified, Numbers]:
-    return verify(tx, runtime, tell), tx.one("numbers")
+def _verify_copy(
+    tx: Transaction, runtime: Runtime, on_progress: ProgressCallback
+) -> tuple[Verified, Numbers]:
+    return verify(tx, runtime, on_progress), tx.one("numbers")
 
 
 def _check_backup_paths(path: str, file: str, force: bool) -> None:
@@ -180,7 +188,7 @@ def _check_backup_paths(path: str, file: str, force: bool) -> None:
     if any(store_files.same(path + suffix, file) for suffix in ("", *store_files.SIDECARS)):
         raise InvalidRequest("cannot back up a store onto itself: choose another file")
     if not force:
-        store_files.refuse_taken(file)
+        store_files.require_absent(file)
     if any(os.path.lexists(file + suffix) for suffix in store_files.SIDECARS):
         raise InvalidRequest(f"{file} is or was used as a store: choose another file")
 
@@ -194,7 +202,7 @@ def _check_restore_paths(path: str, file: str, force: bool) -> None:
     if store_files.same(path, file):
         raise InvalidRequest("cannot restore a store from itself: specify the backup file")
     if not force:
-        store_files.refuse_taken(path)
+        store_files.require_absent(path)
 
 
 def _check_destination(file: str) -> None:
@@ -204,5 +212,5 @@ def _check_destination(file: str) -> None:
         raise InvalidRequest(f"{file} is a directory: specify a file")
     if os.path.exists(file) and not os.path.isfile(file):
         raise InvalidRequest(f"{file} is a device, a pipe or a socket: specify a regular file")
-    if not store_files.folder_of(file).is_dir():
-        raise InvalidRequest(f"directory {store_files.folder_of(file)} does not exist")
+    if not store_files.directory_of(file).is_dir():
+        raise InvalidRequest(f"directory {store_files.directory_of(file)} does not exist")

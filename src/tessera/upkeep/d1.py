@@ -6,23 +6,23 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from tempfile import TemporaryDirectory
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
-from tessera.core.progress import Tell
+from tessera.core.progress import ProgressCallback
 from tessera.core.rows import Numbers
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339_or_none
 from tessera.lite.ordered_log import OrderedLog
 from tessera.storage import store_files
 from tessera.storage.d1 import copying
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.engine import D1Engine
-from tessera.storage.d1.migrate import MOVE_ON, PART, look_at_schema
-from tessera.storage.d1.readers import look_at
+from tessera.storage.d1.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS, read_schema_state
+from tessera.storage.d1.readers import run_query
 from tessera.storage.d1.transfer import D1Target
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.backup_copy import copy, refusals
 from tessera.storage.sqlite.migrate import migrations
-from tessera.storage.sqlite.readers import look_at_file
+from tessera.storage.sqlite.readers import query_file
 from tessera.storage.sqlite.transfer import SqliteSource, SqliteTarget
 from tessera.upkeep import figures, migrate_store
 from tessera.upkeep.backup import BaseKeeper
@@ -42,54 +42,62 @@ class D1Keeper(BaseKeeper):
         self._database = engine.database
         self._runtime = runtime
 
-    def verify(self, tell: Tell, roots: Sequence[str] = ()) -> Verified:
+    def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> Verified:
         """Check the store's integrity, using a temporary SQLite copy."""
         with TemporaryDirectory(prefix="tessera-verify-") as directory, refusals():
-            return self._copy_and_verify(os.path.join(directory, "copy.db"), tell, SqliteTarget.close, roots)
+            return self._copy_and_verify(
+                os.path.join(directory, "copy.db"), on_progress, SqliteTarget.close, roots
+            )
 
-    def backup(self, file: str, *, force: bool, unsound: bool, tell: Tell) -> BackedUp:
+    def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> BackedUp:
         """Write a verified SQLite snapshot as of the end of the copy. A failure leaves `file` unchanged."""
-        if not store_files.folder_of(file).is_dir():
-            raise InvalidRequest(f"directory {store_files.folder_of(file)} does not exist")
+        if not store_files.directory_of(file).is_dir():
+            raise InvalidRequest(f"directory {store_files.directory_of(file)} does not exist")
         if not force:
-            store_files.refuse_taken(file)
+            store_files.require_absent(file)
         with refusals(), store_files.partial(file, self._runtime, 0o600) as temporary:
             os.unlink(temporary)  # only the name is needed, because the copy creates the file
-            verified = self._copy_and_verify(temporary, tell, SqliteTarget.finish)
+            verified = self._copy_and_verify(temporary, on_progress, SqliteTarget.finish)
             if not (verified.ok or unsound):
                 raise verification_error(verified, "no backup was made because the store failed verification")
-            numbers: Numbers = look_at_file(temporary, self._runtime, _numbers)
+            numbers: Numbers = query_file(temporary, self._runtime, _numbers)
             size = os.stat(temporary).st_size
-            store_files.put_in_place(temporary, file, replace=force)
+            store_files.move_into_place(temporary, file, replace=force)
         return BackedUp(file, size, numbers.last_seq, rfc3339_or_none(numbers.last_event_at), verified)
 
     def _copy_and_verify(
-        self, file: str, tell: Tell, finish: Callable[[SqliteTarget], None], roots: Sequence[str] = ()
+        self,
+        file: str,
+        on_progress: ProgressCallback,
+        finish: Callable[[SqliteTarget], None],
+        roots: Sequence[str] = (),
     ) -> Verified:
         """Copy the store to a new SQLite file and verify the copy."""
         target = SqliteTarget(file, self._runtime)
         try:
             target.begin(self._url)
-            copying.copy(self._database, target, tell)
+            copying.copy(self._database, target, on_progress)
             rebuild_search_index(target)
-            verified: Verified = target.look(verify, tell, roots)
+            verified: Verified = target.look(verify, on_progress, roots)
             finish(target)
         finally:
             target.close()
         return verified
 
 
-def restore(file: str, url: str, runtime: Runtime, *, unsound: bool, tell: Tell) -> Restored:
+def restore(
+    file: str, url: str, runtime: Runtime, *, unsound: bool, on_progress: ProgressCallback
+) -> Restored:
     """Restore a backup into an empty D1 database and start a new epoch."""
     if not os.path.isfile(file):
         raise NotFound(f"backup file {file} does not exist")
     with refusals(), store_files.partial(file, runtime, 0o600) as temporary:
-        copy(file, temporary, tell)
+        copy(file, temporary, on_progress)
         source = SqliteSource(temporary, runtime)
         try:
             target = D1Target(url, runtime)
             try:
-                migrate_store.move(source, target, runtime, unsound=unsound, tell=tell)
+                migrate_store.move(source, target, runtime, unsound=unsound, on_progress=on_progress)
             finally:
                 target.close()
         finally:
@@ -108,8 +116,8 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
     try:
         advice, times = list(_check_schema(database)), None
         if all(item.level == "fine" for item in advice):
-            times = look_at(database, figures.of_time)
-            advice += [*late(times), *look_at(database, contents)]
+            times = run_query(database, figures.of_time)
+            advice += [*late(times), *run_query(database, contents)]
     except TesseraError as error:
         fix = "check the URL, TESSERA_D1_SECRET and `wrangler tail`, or choose another store with --store"
         advice, times = [Advice("database", "act", str(error), fix)], None
@@ -119,10 +127,10 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
 
 
 def _check_schema(database: Database) -> Iterator[Advice]:
-    (version, is_part), known = look_at_schema(database), len(migrations())
+    (version, is_part), known = read_schema_state(database), len(migrations())
     yield Advice("database", "fine", "D1 is reachable")
     if version is not None and version <= known and is_part:
-        yield Advice("store", "act", PART, MOVE_ON)
+        yield Advice("store", "act", MOVE_IN_PROGRESS, FINISH_MOVE_HINT)
     else:
         yield schema_advice(version, known)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
 from tessera.core.limits import (
     BUSY_SECONDS_MAX,
@@ -15,6 +14,7 @@ from tessera.core.limits import (
     REAP_SECONDS_MAX,
     WAL_BYTES_LARGE,
 )
+from tessera.core.runtime import Runtime
 from tessera.limits import stalled, waiting
 from tessera.queue.dashboard_queries import AskParked, parked
 from tessera.recall import index
@@ -22,9 +22,9 @@ from tessera.storage.disk_state import READ_ONLY
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.lasting_locks import OPEN_ELSEWHERE
 from tessera.storage.sqlite.probe import Facts, probe
-from tessera.storage.sqlite.readers import look_at_file
-from tessera.triage.finding import failures
+from tessera.storage.sqlite.readers import query_file
 from tessera.triage.models import AskFailures
+from tessera.triage.search import failures
 from tessera.upkeep import figures
 from tessera.upkeep.models import Advice, Diagnosis, FileFigures, TimeFigures
 
@@ -42,9 +42,9 @@ def doctor(path: str, runtime: Runtime, *, patience_seconds: float = BUSY_SECOND
         advice += [*_check_integrity(facts), *_check_wal(facts, files), *_check_locks(facts)]
         if facts.schema == facts.schema_known and not facts.damage:
             try:
-                times = look_at_file(path, runtime, figures.of_time)
+                times = query_file(path, runtime, figures.of_time)
                 advice += [*_check_clock(times), *late(times)]
-                advice += look_at_file(path, runtime, contents)
+                advice += query_file(path, runtime, contents)
             except TesseraError as error:
                 advice.append(Advice("store", "act", error.detail, "run `tessera verify` for details"))
     return diagnosis(path, advice, times, files)
@@ -227,7 +227,7 @@ def late(times: TimeFigures) -> Iterator[Advice]:
 def contents(tx: Transaction, runtime: Runtime) -> list[Advice]:
     """Report tasks and queues that need attention, and an incomplete search index."""
     advice = [*_check_waiting_tasks(tx, runtime), *_check_queues(tx)]
-    if index.left(tx):
+    if index.needs_backfill(tx):
         message = "some records and objects have not been added to the search index since an upgrade"
         advice.append(
             Advice("nouns", "note", message, "start `tessera serve` or run `tessera reap` to index them")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import OLD_TRANSACTION_SECONDS
-from tessera.storage.postgres.connection import LENT
-from tessera.storage.postgres.migrate import MOVE_ON, PART
+from tessera.core.runtime import Runtime
+from tessera.storage.postgres.connection import POOLER_UNSUPPORTED
+from tessera.storage.postgres.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS
 from tessera.storage.postgres.probe import Facts, probe
 from tessera.storage.postgres.rows import Server
 from tessera.upkeep import figures
@@ -38,7 +38,7 @@ def diagnose(facts: Facts) -> Diagnosis:
 def _check_reachable(facts: Facts) -> Iterator[Advice]:
     if facts.refusal is not None:
         fix = "start the server, check the URL, or choose another store with --store"
-        if facts.refusal == LENT:
+        if facts.refusal == POOLER_UNSUPPORTED:
             fix = "switch the pooler to session mode, or connect directly to the database with --store"
         yield Advice("database", "act", facts.refusal, fix)
     else:
@@ -85,6 +85,6 @@ def _check_schema(facts: Facts) -> Iterator[Advice]:
     if facts.refusal is not None:
         return
     if facts.schema is not None and facts.is_part:
-        yield Advice("store", "act", PART, MOVE_ON)
+        yield Advice("store", "act", MOVE_IN_PROGRESS, FINISH_MOVE_HINT)
     else:
         yield schema_advice(facts.schema, facts.schema_known)

@@ -13,10 +13,10 @@ from msgspec.structs import asdict
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX, TASKS_PER_EXPORT_READ
 from tessera.core.names import TOMBSTONES
+from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue import define_queue, removed_tasks, tasks
@@ -49,7 +49,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     ends after about 4 MiB. Tasks in workspaces are omitted. Request `format` 2 for a complete export: format
     1 omits anything that its readers would reject.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     if request.format == 1 and request.what not in ("tasks", "notes", "records"):
         raise InvalidRequest(f"format: {request.what} needs format 2")
     reader = _Reader(tx, caller, request)
@@ -144,7 +144,7 @@ class _Reader:
         tx, request = self._tx, self._request
         by_id = request.format == 1
         last = (
-            tasks.known(tx, self._caller, request.after).serial
+            tasks.get_task(tx, self._caller, request.after).serial
             if by_id and request.after
             else cursor_number(request.after)
         )
@@ -219,7 +219,7 @@ class _Reader:
 
     def records(self) -> Pages:
         """Yield every version of every record except tombstones, which are exported with their tasks."""
-        grants.holds_store(self._caller)
+        grants.require_store_scope(self._caller)
         store, key, version = "", "", 0
         if self._request.after:
             store, _, rest = self._request.after.partition("/")
@@ -279,8 +279,8 @@ class _Reader:
 def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow]:
     """Return the queues to export, in order of name."""
     if names is None:
-        return [queue for queue in tasks.queues_in_sight(tx, caller) if grants.sees_queue(caller, queue.name)]
-    found = [tasks.queue_known(tx, caller, name) for name in sorted(set(names.split(",")))]
+        return [queue for queue in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, queue.name)]
+    found = [tasks.get_queue(tx, caller, name) for name in sorted(set(names.split(",")))]
     for queue in found:
-        grants.covers_queue(caller, queue.name)
+        grants.require_queue_access(caller, queue.name)
     return found

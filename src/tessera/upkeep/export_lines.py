@@ -15,7 +15,7 @@ from msgspec import structs
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.names import VERSION
-from tessera.core.progress import Tell
+from tessera.core.progress import ProgressCallback
 from tessera.upkeep.entries import FORMAT
 from tessera.upkeep.models import Exported
 
@@ -32,7 +32,7 @@ _SEEN_HASHES_MAX: Final = 100_000  # the set is then cleared, because exporting 
 
 
 def exported(
-    store: Any, queues: Iterable[str] | None, *, records: bool, blobs: bool, tell: Tell
+    store: Any, queues: Iterable[str] | None, *, records: bool, blobs: bool, on_progress: ProgressCallback
 ) -> Iterator[dict[str, Any]]:
     """Yield the lines of an export."""
     names = None if queues is None else list(queues)
@@ -84,8 +84,8 @@ def exported(
                 lines += 1
                 if total and _is_progress(what, line):
                     done += 1
-                    tell(what, done, max(total, done))
-            tell(what, done, max(total, done))
+                    on_progress(what, done, max(total, done))
+            on_progress(what, done, max(total, done))
     not_exported = {name: number for name, number in not_exported.items() if number > 0}
     yield {"type": "end", "lines": lines + 1, "left_out": left_out, "not_exported": not_exported}
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite import probe
 from tessera.upkeep.models import FileFigures, LateQueue, TimeFigures

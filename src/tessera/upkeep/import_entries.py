@@ -17,10 +17,10 @@ from msgspec import Raw
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import DETAIL_CHARS_MAX
 from tessera.core.names import EFFECT_RANK
+from tessera.core.runtime import Runtime
 from tessera.queue import tasks
 from tessera.storage.port import Overdue, Transaction
 from tessera.upkeep.entries import (
@@ -62,7 +62,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
     Entries that already exist are counted as `known`. Entries that cannot be imported are skipped, and
     `passed_over` gives the reason for each. A malformed entry fails the whole batch.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     entries = [_read(document, index) for index, document in enumerate(request.entries)]
     plan = Plan(tx, caller, request.conflicts)
     if lanes := tasks.missing_lanes(tx, _lanes(plan, entries)):
@@ -142,7 +142,7 @@ def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
     for entry in entries:
         if isinstance(entry, TaskEntry | RemovedEntry):
             with suppress(LeftOut, TesseraError):
-                grants.covers_task(plan.caller, entry.queue, entry.kind)
+                grants.require_task_access(plan.caller, entry.queue, entry.kind)
                 lanes.add((plan.queue(entry.queue).queue, entry.kind, EFFECT_RANK[entry.effect_class]))
     return lanes
 

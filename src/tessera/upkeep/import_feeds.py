@@ -52,7 +52,7 @@ class Feeds:
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
         """Plan the import of an item, or of a jump of the head. Return False if the store has it already."""
-        grants.holds_store(self._plan.caller)
+        grants.require_store_scope(self._plan.caller)
         feed = self._feeds[entry.feed]
         if conflict_name(entry) in self._plan.conflicts:
             raise _conflict()

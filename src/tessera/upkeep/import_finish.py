@@ -49,7 +49,7 @@ def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRo
 
 
 def _resolve(plan: Plan, links: Sequence[PendingLink]) -> None:
-    rows = tasks.each_known(
+    rows = tasks.tasks_by_id(
         plan.tx, sorted({task_id for link in links for task_id in (link.task_id, link.other_id)})
     )
     for link in links:

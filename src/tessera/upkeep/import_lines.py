@@ -28,7 +28,7 @@ _NOT_SETTINGS: Final = ("type", "instructions", "limits")
 _LOOKUPS_PER_BATCH_MAX: Final = 50
 
 
-def imported(store: Any, lines: Iterable[Line], tell: Callable[[int], None]) -> Imported:
+def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], None]) -> Imported:
     """Import the lines of an export. Empty objects stand for blank lines and are skipped."""
     numbered = ((number, line) for number, line in enumerate(lines, 1) if line != {})
     number, header = next(numbered, (1, {}))
@@ -47,7 +47,7 @@ def imported(store: Any, lines: Iterable[Line], tell: Callable[[int], None]) -> 
             entries = importer.take(_with_integers(line))
         for entry in entries:
             importer.add(entry, number)
-        tell(count)
+        on_progress(count)
     importer.send()
     if not ended:
         raise InvalidRequest(

@@ -11,7 +11,7 @@ from msgspec.structs import asdict, replace
 from tessera.access import grants
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
-from tessera.core.text_sizes import refuse_longer
+from tessera.core.text_sizes import check_text_size
 from tessera.files.rows import BlobRow, BucketRow, ObjectRow
 from tessera.files.stored_blobs import Publication, Staged
 from tessera.recall import index
@@ -49,8 +49,8 @@ class Objects:
     def take_bucket(self, entry: BucketEntry) -> bool:
         """Plan the import of a bucket. Return False if the store has it already."""
         plan, name, description = self._plan, entry.name, entry.description
-        grants.holds_store(plan.caller)
-        refuse_longer(description, "description", DESCRIPTION_BYTES_MAX)
+        grants.require_store_scope(plan.caller)
+        check_text_size(description, "description", DESCRIPTION_BYTES_MAX)
         stored = self._buckets.get(name)
         if stored is None:
             created_at = instant_or_none(entry.created_at, "created_at") or plan.tx.now
@@ -70,7 +70,7 @@ class Objects:
     def take(self, entry: ObjectEntry) -> bool:
         """Plan the import of a version. Return False if the store has it already."""
         plan, name = self._plan, (entry.bucket, entry.key)
-        grants.holds_store(plan.caller)
+        grants.require_store_scope(plan.caller)
         if entry.bucket not in self._buckets:
             raise LeftOut(f"bucket {entry.bucket} does not exist: define it first")
         if (blob := self._blobs[entry.sha256]) is None:
@@ -127,6 +127,6 @@ class Objects:
             if read is None:
                 plan.count_removed("objects", bucket, min(versions) - 1)
             stored = Publication(Staged(row.sha256, row.size), self._blobs[row.sha256])
-            plan.then(partial(index.keep_object, plan.tx, bucket, row, index.beginning(plan.tx, stored)))
+            plan.then(partial(index.index_object, plan.tx, bucket, row, index.beginning(plan.tx, stored)))
         for bucket in sorted(objects):
             plan.add("import_bucket_totals", bucket=bucket, objects=objects[bucket], bytes=sizes[bucket])

@@ -65,7 +65,7 @@ class Plan:
         self.tx, self.caller = tx, caller
         self.conflicts = set(conflicts)
         self.passed_over: dict[str, str] = {}
-        self._queues = {queue.name: queue for queue in tasks.queues_in_sight(tx, caller)}
+        self._queues = {queue.name: queue for queue in tasks.visible_queues(tx, caller)}
         self._rows: dict[str, list[Any]] = {name: [] for name in _STATEMENTS}
         self._relatives: dict[str, Relatives] = {}
         self._incomplete: dict[str, int] = {}
@@ -82,7 +82,7 @@ class Plan:
         queue = self._queues.get(name)
         if queue is None:
             raise NotFound(f"queue {name} does not exist: define it first")
-        grants.covers_queue(self.caller, name)
+        grants.require_queue_access(self.caller, name)
         if queue.workspace_id is not None:
             raise LeftOut("cannot import into a workspace's queue")
         return queue

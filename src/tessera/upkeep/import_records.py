@@ -35,8 +35,8 @@ class Records:
 
     def take(self, entry: RecordEntry) -> bool:
         """Plan the import of a version. Return False if the store has it already, or has removed it."""
-        grants.holds_store(self._plan.caller)
-        versions.refuse_reserved(entry.store)
+        grants.require_store_scope(self._plan.caller)
+        versions.reject_reserved_store(entry.store)
         name = entry.store, entry.key
         value = canonical(entry.value, "value", RECORD_BYTES_MAX)
         row = RecordRow(*name, entry.version, value, instant(entry.created_at, "created_at"))
@@ -66,7 +66,7 @@ class Records:
                 plan.add("insert_record_head", store=store, key=key, version=row.version)
             else:
                 plan.add("move_record_head", store=store, key=key, version=row.version, read_version=read)
-            plan.then(partial(index.keep_record, plan.tx, row))
+            plan.then(partial(index.index_record, plan.tx, row))
 
 
 def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
@@ -74,4 +74,4 @@ def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: 
     row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
     plan.add("insert_record", **asdict(row))
     plan.add("insert_record_head", store=row.store, key=row.key, version=row.version)
-    plan.then(partial(index.keep_record, plan.tx, row, words))
+    plan.then(partial(index.index_record, plan.tx, row, words))

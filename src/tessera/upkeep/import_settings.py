@@ -18,7 +18,7 @@ from tessera.limits.queue_limits import Pause
 from tessera.queue import briefs, unique_tasks
 from tessera.queue.enqueue import queue_for
 from tessera.retention.rows import CostRow
-from tessera.schedules import making, slots
+from tessera.schedules import due_slots, slots
 from tessera.schedules.rows import ScheduleRow
 from tessera.upkeep.entries import CostEntry, Entry, InstructionsEntry, PauseEntry, ScheduleEntry, Setting
 from tessera.upkeep.import_plan import LeftOut, Plan, day, instant, instant_or_none
@@ -82,7 +82,7 @@ class Settings:
             if text != entry.text:
                 raise LeftOut("kept the store's existing instructions, which are different")
             return False
-        text_sizes.refuse_longer(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
+        text_sizes.check_text_size(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
         plan.add(
             "insert_instructions",
             queue=queue,
@@ -110,9 +110,9 @@ class Settings:
     def _take_schedule(self, entry: ScheduleEntry) -> bool:
         plan = self._plan
         task = canonical(entry.task, "task", BRIEF_BYTES_MAX)
-        spec = making.spec_of(task)
+        spec = due_slots.spec_of(task)
         briefs.accepted(spec.brief, "task.brief")
-        unique_tasks.refuse_unclear(spec)
+        unique_tasks.validate_uniqueness(spec)
         row = ScheduleRow(
             name=entry.name,
             revision=0,
@@ -128,7 +128,7 @@ class Settings:
             next_at=instant_or_none(entry.next_at, "next_at"),
             last_task_id=entry.last_task_id,
         )
-        slots.checked(making.times_of(row))
+        slots.checked(due_slots.times_of(row))
         if (stored := self._schedules.get(row.name)) is not None:
             if _definition(stored) != _definition(row):
                 raise LeftOut("kept the store's existing schedule of this name, which is different")
@@ -155,7 +155,7 @@ class Settings:
 
 
 def _definition(row: ScheduleRow) -> tuple[object, ...]:
-    return row.task, making.times_of(row), row.missed, row.overlap
+    return row.task, due_slots.times_of(row), row.missed, row.overlap
 
 
 def _day_or_zero(text: str) -> int:

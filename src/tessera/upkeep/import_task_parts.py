@@ -87,7 +87,7 @@ class TaskParts:
         if task is None:
             raise LeftOut("its task is not in this store")
         queue = self._plan.queue(self._plan.tx.one("queue_numbered", queue=task.queue).name)
-        grants.covers_task(self._plan.caller, queue.name, task.kind)
+        grants.require_task_access(self._plan.caller, queue.name, task.kind)
         match entry:
             case ResultEntry():
                 return self._result(entry, task)
@@ -106,7 +106,7 @@ class TaskParts:
         """Plan the import of a removed task's id and receipts. Return False if the store has them already."""
         plan, task_id = self._plan, entry.task_id
         queue = plan.queue(entry.queue)
-        grants.covers_task(plan.caller, queue.name, entry.kind)
+        grants.require_task_access(plan.caller, queue.name, entry.kind)
         if self._has_receipts(entry):
             return False
         removed_on = day(entry.removed_on, "removed_on")

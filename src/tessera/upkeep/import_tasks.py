@@ -78,7 +78,7 @@ class Tasks:
         named = {
             name for entry in entries if not isinstance(entry, RecordEntry) for name in references(entry)
         }
-        self.stored = tasks.each_known(plan.tx, sorted(named)) if named else {}
+        self.stored = tasks.tasks_by_id(plan.tx, sorted(named)) if named else {}
         self.removed = removed_tasks.of_tasks(plan.tx, named - self.stored.keys())
         self.new: dict[str, ImportedTask] = {}
         self.to_hold: set[QueueRow] = set()  # queues that receive tasks and that no import has paused yet
@@ -103,7 +103,7 @@ class Tasks:
             return False
         if bytes(entry.brief) == bytes(NULL):
             raise LeftOut("its brief was damaged in the source store")
-        grants.covers_task(plan.caller, queue.name, entry.kind)
+        grants.require_task_access(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
         brief = briefs.accepted(entry.brief, "brief")
         schema = text_or_none(entry.input_schema, "input_schema", INPUT_SCHEMA_BYTES_MAX)
@@ -206,7 +206,7 @@ class Tasks:
             parked_by=entry.parked_by if parked else None,
             last_error=entry.last_error,
             cancel_reason=entry.cancel_reason,
-            uses=resources.kept(entry.uses, entry.alone),
+            uses=resources.encode(entry.uses, entry.alone),
         )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:
@@ -309,12 +309,16 @@ class Tasks:
         if entry.unique_key is None or entry.unique_key_released:
             return False
         holder = self._holders.get((row.queue, entry.unique_key))
-        if holder is None or holder.task_id == row.task_id or not unique_tasks.stands(holder, self._tx.now):
+        if (
+            holder is None
+            or holder.task_id == row.task_id
+            or not unique_tasks.holds_key(holder, self._tx.now)
+        ):
             return True
         own = KeyHolder(
             entry.unique_key, 0, row.task_id, row.state, row.attempts, row.updated_at, _after_end(entry)
         )
-        if unique_tasks.stands(own, self._tx.now):
+        if unique_tasks.holds_key(own, self._tx.now):
             self._plan.passed_over[f"unique key of {row.task_id}"] = (
                 f"task {holder.task_id} holds it, so both tasks exist: cancel one if it is a duplicate"
             )

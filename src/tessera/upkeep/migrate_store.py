@@ -12,18 +12,20 @@ from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 from typing import Any
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import MOVE_BYTES_PAGE, MOVE_ROWS_PAGE
 from tessera.core.names import REFLEXES, TOMBSTONES
-from tessera.core.progress import Tell
+from tessera.core.progress import ProgressCallback
+from tessera.core.runtime import Runtime
 from tessera.recall import index
-from tessera.storage.transfer_tables import WHOLE, Row, Source, Table, Target, tables
+from tessera.storage.transfer_tables import SMALL_TABLES, Row, Source, Table, Target, tables
 from tessera.upkeep.models import Moved, Verified
 from tessera.upkeep.verify import verification_error, verify
 
 
-def move(source: Source, target: Target, runtime: Runtime, *, unsound: bool, tell: Tell) -> Moved:
+def move(
+    source: Source, target: Target, runtime: Runtime, *, unsound: bool, on_progress: ProgressCallback
+) -> Moved:
     """Copy the source to the target, compare the two, and verify the target.
 
     Raises `Unavailable` if they differ or if verification fails (unless `unsound`). The partial target is
@@ -33,17 +35,17 @@ def move(source: Source, target: Target, runtime: Runtime, *, unsound: bool, tel
     sizes = {table.name: source.count(table) for table in all_tables}
     resumed = target.begin(source.identity)
     runtime.reach("move.begun")
-    _copy(source, target, runtime, _Progress(tell, "move", sizes))
+    _copy(source, target, runtime, _Progress(on_progress, "move", sizes))
     runtime.reach("move.copied")
-    difference = _first_difference(source, target, _Progress(tell, "compare", sizes))
+    difference = _first_difference(source, target, _Progress(on_progress, "compare", sizes))
     if difference and resumed:  # the source has changed since the interrupted attempt
         target.clear()
-        _copy(source, target, runtime, _Progress(tell, "move again", sizes))
-        difference = _first_difference(source, target, _Progress(tell, "compare", sizes))
+        _copy(source, target, runtime, _Progress(on_progress, "move again", sizes))
+        difference = _first_difference(source, target, _Progress(on_progress, "compare", sizes))
     if difference:
         raise Unavailable(f"the stores differ in {difference}: run the migration again", definite=True)
     runtime.reach("move.compared")
-    verified: Verified = target.look(verify, tell)
+    verified: Verified = target.look(verify, on_progress)
     if not (verified.ok or unsound):
         raise verification_error(verified, "the store was not migrated because it failed verification")
     runtime.reach("move.verified")
@@ -55,7 +57,7 @@ def move(source: Source, target: Target, runtime: Runtime, *, unsound: bool, tel
 class _Progress:
     """Progress reporter for one pass over all tables."""
 
-    def __init__(self, on_progress: Tell, step: str, sizes: dict[str, int]) -> None:
+    def __init__(self, on_progress: ProgressCallback, step: str, sizes: dict[str, int]) -> None:
         self._on_progress = on_progress
         self._step = step
         self._sizes = sizes
@@ -77,7 +79,7 @@ def _copy(source: Source, target: Target, runtime: Runtime, progress: _Progress)
     """Copy the rows that the target does not have yet, page by page."""
     for table in tables():
         progress.start_table(table)
-        if table.name in WHOLE:
+        if table.name in SMALL_TABLES:
             target.put(table, list(source.rows(table)))
             continue
         done = 0
@@ -98,14 +100,14 @@ def rebuild_search_index(target: Target) -> None:
         target.write(
             "index_noun",
             [
-                index.words_of_noun(in_bucket, place, key, title, text)
+                index.noun_index_params(in_bucket, place, key, title, text)
                 for _, in_bucket, place, key, *_, title, text in page
             ],
         )
     for page in _pages(target.rows(all_tables["reflexes"])):
         rows_by_statement: dict[str, list[dict[str, object]]] = {}
         for noun, warns, text in (row for row in page if row[0] in names):
-            for statement, words in index.words_of_reflex(*names[noun], warns, text):
+            for statement, words in index.reflex_index_statements(*names[noun], warns, text):
                 rows_by_statement.setdefault(statement, []).append(words)
         for statement, parameters in rows_by_statement.items():
             target.write(statement, parameters)

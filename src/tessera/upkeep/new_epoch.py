@@ -13,9 +13,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.rows import Numbers
+from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue import cancelled_jobs, tasks, transitions
@@ -76,4 +76,4 @@ def _end_leases(tx: Transaction, leased: list[TaskRow], epoch: int, running: dic
     assert all(task.state == LEASED for task in leased)
     after = [replace(transitions.released(task, tx.now, 0), fencing_token=epoch) for task in leased]
     tasks.move_all(tx, leased, after, "released", [None] * len(leased), restored=True)
-    cancelled_jobs.ask_to_stop(tx, running, {task.serial: task for task in leased}, None)
+    cancelled_jobs.request_stop(tx, running, {task.serial: task for task in leased}, None)

@@ -6,14 +6,14 @@ from functools import partial
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
 from tessera.files import stored_blobs
 from tessera.queue import overdue
 from tessera.queue.models import Reaped
 from tessera.recall import index
 from tessera.retention import removal
-from tessera.schedules import making, slot_clock
+from tessera.schedules import due_slots, slot_clock
 from tessera.storage.port import Overdue, Transaction
 
 
@@ -23,15 +23,15 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
     Also delete abandoned uploads, finish indexing after an upgrade, and remove data past its retention
     period. The work is done in small transactions before this one, so a crash loses nothing.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:
         raise Overdue(*(partial(overdue.settle_queue, queue) for queue in queues))
     now = slot_clock.wall_clock(runtime)
     if due := tx.all("queues_with_slots", now=now, ahead=now + slot_clock.LATE_US):
-        raise Overdue(*(partial(making.settle_schedules, row.value) for row in due))
+        raise Overdue(*(partial(due_slots.settle_schedules, row.value) for row in due))
     if tx.one("upload_left_behind", now=tx.now) is not None:
         raise Overdue(stored_blobs.sweep)
-    if index.left(tx):
+    if index.needs_backfill(tx):
         raise Overdue(index.catch_up)
     if removal.is_due(tx):
         raise Overdue(removal.remove_next)
@@ -39,4 +39,4 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
 
     tx.write("set_meta", name="reaper_last_run", value=tx.now)
     runtime.reach("reap.written")
-    return Reaped(reaped=tx.settled)
+    return Reaped(reaped=tx.overdue_processed)

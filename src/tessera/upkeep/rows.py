@@ -5,7 +5,7 @@ from __future__ import annotations
 from tessera.core.rows import Row
 
 
-class Wrong(Row, frozen=True):
+class ProblemRow(Row, frozen=True):
     """A problem found by an integrity query. `thing` is the affected item and `says` is the description."""
 
     thing: str

@@ -85,7 +85,7 @@ with looked (found) as (
 select integrity_check as value from looked cross join pragma_integrity_check where found = 0;
 
 -- name: references_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Rows with a dangling foreign key.
 select "table" || ' row ' || coalesce(rowid, '?') as thing, 'refers to a missing row in ' || parent as says
 from pragma_foreign_key_check;
@@ -106,14 +106,14 @@ from results r left join tasks t on t.serial = r.serial
 where r.result > :after order by r.result limit :limit;
 
 -- name: results_twice
--- row: Wrong
+-- row: ProblemRow
 -- Leases with more than one result.
 select 'task ' || t.task_id as thing, 'has ' || r.results || ' results for fencing token ' || r.fencing_token as says
 from (select serial, fencing_token, count(*) as results from results group by serial, fencing_token
       having count(*) > 1) r join tasks t on t.serial = r.serial;
 
 -- name: leases_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Leased tasks without a matching lease, and leases of tasks that are not leased.
 select 'task ' || t.task_id as thing, case when l.serial is null then 'is leased, but has no lease'
   when l.fencing_token <> t.fencing_token
@@ -127,7 +127,7 @@ select 'lease of ' || coalesce('task ' || t.task_id, 'serial ' || l.serial),
 from leases l left join tasks t on t.serial = l.serial where t.serial is null or t.state <> 1;
 
 -- name: uses_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Resources whose stored lease counts (shared, exclusive, on a nested resource) differ from the actual
 -- counts.
 select 'resource ' || resource as thing,
@@ -145,7 +145,7 @@ from (
 ) r where kept <> counted;
 
 -- name: groups_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Ready tasks that no claim would find, because their group is missing or marked as empty.
 select 'task ' || t.task_id as thing, 'is ready, but cannot be claimed because its task group is missing or marked empty' as says
 from tasks t
@@ -154,7 +154,7 @@ where t.state = 0 and t.due is null and t.uses is not null and not exists (
   where g.lane = t.lane and g.priority = t.priority and g.uses = t.uses and (g.held is null or g.held <> ''));
 
 -- name: waits_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Unfinished tasks whose stored counts of pending children and dependencies are wrong.
 select 'task ' || task_id as thing,
   'has stored counts of ' || kept || ' pending children and dependencies, but the actual counts are ' || counted as says
@@ -169,7 +169,7 @@ from (
 ) w where kept <> counted;
 
 -- name: relatives_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Tasks whose stored counts of relatives or whose depth is wrong. The count of dependents matters because
 -- they are only looked up if it is not zero.
 select 'task ' || task_id as thing,
@@ -185,7 +185,7 @@ from (
 ) r where kept <> counted;
 
 -- name: waiting_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Tasks whose state contradicts their wait reason or due time, or whose inputs do not match their parks.
 select 'task ' || t.task_id as thing,
   case when (t.state = 2) <> (t.wait_reason is not null) then 'has a wait reason that does not match its state'
@@ -217,7 +217,7 @@ select serial, task_id, state, attempts, failures, parks, fencing_token from tas
 where serial > :after order by serial limit :limit;
 
 -- name: record_chains_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Records with missing versions, or whose head is not the latest version.
 select 'record ' || v.store || '/' || v.key as thing,
   case when v.first <> 1 or v.last - v.first + 1 <> v.versions
@@ -234,7 +234,7 @@ select 'record ' || h.store || '/' || h.key, 'has a head but no versions' from r
 where not exists (select 1 from records r where r.store = h.store and r.key = h.key);
 
 -- name: tombstones_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Dead tasks without a tombstone, and tombstones of tasks that are not dead.
 select 'task ' || t.task_id as thing, 'is dead but has no tombstone' as says
 from tasks t where t.state = 4 and not exists (
@@ -244,7 +244,7 @@ select 'tombstone ' || h.key, 'does not belong to a dead task' from record_heads
 where h.store = :tombstones and not exists (select 1 from tasks t where t.task_id = h.key and t.state = 4);
 
 -- name: documents_wrong
--- row: Wrong
+-- row: ProblemRow
 -- JSON columns that contain invalid JSON. The last union is nested because D1 allows only five terms.
 select 'record ' || store || '/' || key || ' version ' || version as thing, 'is not valid JSON' as says
 from records where not json_valid(value)
@@ -281,7 +281,7 @@ select (select count(*) from tasks) as tasks, (select count(*) from results) as 
 select seq, data ->> 'last_seq' as last_seq from events where type = :restored order by seq;
 
 -- name: removed_keys_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Idempotency keys of removed tasks that have no result, and results whose key is missing.
 select 'key ' || lower(hex(k.key)) as thing, 'refers to a result that does not exist' as says
 from removed_keys k left join removed_tasks r on r.leaf = k.leaf where coalesce(r.has_own_key, 0) = 0
@@ -295,7 +295,7 @@ where r.has_own_key = 1 and r.leaf not in (select leaf from removed_keys);
 select sha256, size, created_at, upload, stands_alone from blobs where sha256 > :after order by sha256 limit :limit;
 
 -- name: chunks_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Chunks that belong to no blob or upload, and blobs whose chunks could be deleted as an abandoned upload.
 select 'upload ' || c.upload as thing, 'has chunks that belong to no blob or active upload' as says
 from (select distinct upload from chunks) c
@@ -306,7 +306,7 @@ select 'blob ' || b.sha256, 'is published, but its upload ' || b.upload || ' is 
 from blobs b join uploads u on u.upload = b.upload;
 
 -- name: object_chains_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Objects with missing versions, a head that is not the latest version, or a missing or mismatched blob.
 select 'object ' || q.name || '/' || v.key as thing,
   case when v.first <> 1 or v.last - v.first + 1 <> v.versions
@@ -331,7 +331,7 @@ from objects o join buckets q on q.bucket = o.bucket left join blobs b on b.sha2
 where b.sha256 is null or b.size <> o.size;
 
 -- name: buckets_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Buckets whose stored totals differ from the sum of their latest object versions.
 select 'bucket ' || name as thing, 'has stored totals of ' || kept || ', but contains ' || counted as says
 from (
@@ -351,7 +351,7 @@ select (select count(*) from blobs) as blobs, (select count(*) from object_heads
   (select count(*) from topics) as topics;
 
 -- name: topics_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Topics of the built-in log whose last message differs from their stored head. `lite verify` checks the hash
 -- chain itself.
 select 'topic ' || t.topic_id as thing,
@@ -361,7 +361,7 @@ where m.running_hash is null or m.running_hash <> t.running_hash
   or exists (select 1 from topic_messages o where o.topic = t.topic and o.sequence_number > t.sequence_number);
 
 -- name: feeds_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Feeds with a cursor gap that no restore or import explains, or whose head is not the last item. Also items
 -- with invalid JSON or without a feed.
 with item (feed, cursor, before, payload) as (
@@ -385,7 +385,7 @@ where head <> last and not (head > last and (head in (select epoch from jump)
   or exists (select 1 from meta m where m.name = 'feed_gap ' || h.name || '/' || h.head)));
 
 -- name: nouns_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Records and objects that are missing or outdated in the search index, and index entries without a source.
 select 'record ' || h.store || '/' || h.key as thing, 'is missing or outdated in the search index' as says
 from record_heads h left join nouns n on n.in_bucket = 0 and n.place = h.store and n.key = h.key
@@ -403,7 +403,7 @@ where case n.in_bucket
                    where b.name = n.place and h.key = n.key) end;
 
 -- name: nouns_unindexed
--- row: Wrong
+-- row: ProblemRow
 -- Search entries that are missing from the full-text index.
 select 'noun ' || n.place || '/' || n.key as thing, 'is missing from the full-text index' as says
 from nouns n where n.noun not in (select rowid from nouns_words);

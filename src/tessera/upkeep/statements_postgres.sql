@@ -53,7 +53,7 @@ with found (value) as (
 select value from found union all select 'ok' where not exists (select 1 from found);
 
 -- name: references_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Rows with a dangling foreign key.
 select r.thing, 'refers to a missing row in ' || r.parent as says
 from (
@@ -201,7 +201,7 @@ from results r left join tasks t on t.serial = r.serial
 where r.result > :after order by r.result limit :limit;
 
 -- name: nouns_unindexed
--- row: Wrong
+-- row: ProblemRow
 -- Search entries that are missing from the full-text index.
 select 'noun ' || n.place || '/' || n.key as thing, 'is missing from the full-text index' as says
 from nouns n where not exists (select 1 from nouns_words w where w.noun = n.noun);
@@ -222,7 +222,7 @@ select (select count(*) from tasks) as tasks, (select count(*) from results) as 
 select seq, (data::json ->> 'last_seq')::bigint as last_seq from events where type = :restored order by seq;
 
 -- name: removed_keys_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Idempotency keys of removed tasks that have no result, and results whose key is missing.
 select 'key ' || encode(k.key, 'hex') as thing, 'refers to a result that does not exist' as says
 from removed_keys k left join removed_tasks r on r.leaf = k.leaf where coalesce(r.has_own_key, 0) = 0
@@ -274,7 +274,7 @@ from notes n where n.serial is null and n.note > :after and n.queue in (select j
 order by n.note limit :limit;
 
 -- name: uses_wrong
--- row: Wrong
+-- row: ProblemRow
 -- Resources whose stored lease counts (shared, exclusive, on a nested resource) differ from the actual
 -- counts.
 select 'resource ' || resource as thing,

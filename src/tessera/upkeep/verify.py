@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from tessera.core.canonical_json import receipt_hash
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import FINDINGS_PER_CHECK_MAX, VERIFY_BYTES_PAGE, VERIFY_ROWS_PAGE
 from tessera.core.names import EVENT_NUMBER, TOMBSTONES
-from tessera.core.progress import Tell
+from tessera.core.progress import ProgressCallback
+from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.files.rows import BlobRow
@@ -24,12 +24,14 @@ from tessera.retention import receipt_check
 from tessera.storage.port import Transaction
 from tessera.upkeep.event_audit import Audit
 from tessera.upkeep.models import Check, Finding, Verified
-from tessera.upkeep.rows import BlobSizes, BriefToCheck, RestoredAt, ResultToCheck, Sizes, Wrong
+from tessera.upkeep.rows import BlobSizes, BriefToCheck, ProblemRow, RestoredAt, ResultToCheck, Sizes
 
 Problem = tuple[str, str]  # the affected item, and a description of what is wrong with it
 
 
-def verify(tx: Transaction, runtime: Runtime, on_progress: Tell, roots: Sequence[str] = ()) -> Verified:
+def verify(
+    tx: Transaction, runtime: Runtime, on_progress: ProgressCallback, roots: Sequence[str] = ()
+) -> Verified:
     """Run every integrity check on one snapshot. Nothing is repaired.
 
     The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check. `roots` are saved signed roots that
@@ -105,7 +107,7 @@ def _check_database(tx: Transaction) -> Iterator[Problem]:
 class _Report:
     """Collector for the totals and findings of all checks. It also reports progress."""
 
-    def __init__(self, on_progress: Tell) -> None:
+    def __init__(self, on_progress: ProgressCallback) -> None:
         self._on_progress = on_progress
         self._current = ("", 0)
         self.checks: dict[str, Check] = {}
@@ -232,7 +234,7 @@ def _check_blobs(tx: Transaction, report: _Report) -> Iterator[Problem]:
 
 def _check_search_index(tx: Transaction) -> Iterator[Problem]:
     """Check the search index. Missing entries are allowed while an upgrade is still indexing."""
-    yield from _query_problems(tx, "nouns_wrong", all_indexed=int(not index.left(tx)))
+    yield from _query_problems(tx, "nouns_wrong", all_indexed=int(not index.needs_backfill(tx)))
     yield from _query_problems(tx, "nouns_unindexed")
 
 
@@ -247,7 +249,7 @@ def _check_events(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Pr
 
 def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
     """Find dead tasks without a tombstone, and tombstones that belong to no dead task, live or removed."""
-    rows: list[Wrong] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
+    rows: list[ProblemRow] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
     removed = removed_tasks.of_tasks(tx, {row.thing.partition(" ")[2] for row in rows})
     for row in rows:
         leaves = removed.get(row.thing.partition(" ")[2])

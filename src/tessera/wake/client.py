@@ -16,8 +16,8 @@ from tessera.wake.errors import (
     ProtocolMismatch,
     from_wire,
 )
-from tessera.wake.folders import socket_path
 from tessera.wake.limits import BODY_BYTES_MAX, CLIENT_SECONDS_MAX, LINE_BYTES_MAX
+from tessera.wake.paths import socket_path
 from tessera.wake.protocol import PROTOCOL, REQUIRED
 
 

@@ -11,11 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.wake import endpoint_registry, protocol, queries, states
 from tessera.wake.endpoints.pty import WrapperConnection
 from tessera.wake.errors import Busy, Internal, InvalidRequest, LineTooLong, ShuttingDown, TimedOut, WakeError
-from tessera.wake.folders import make_private
 from tessera.wake.gita_registry import Registry
 from tessera.wake.limits import (
     CONNECTIONS_MAX,
@@ -27,6 +26,7 @@ from tessera.wake.limits import (
     TTL_MS,
     WRITE_SECONDS_MAX,
 )
+from tessera.wake.paths import make_private
 from tessera.wake.protocol import Attach, Subscribe
 from tessera.wake.service import Service
 from tessera.wake.socket import Listener, check_peer, listen

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.wake import deliveries, endpoint_registry, states
 from tessera.wake.deliveries import Delivery
 from tessera.wake.endpoints.file import FileEndpoint

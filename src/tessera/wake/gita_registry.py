@@ -17,7 +17,7 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from tessera.core.clock_and_chance import Runtime, real_runtime
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.text_decoding import NotText, decoded
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
 from tessera.wake.limits import (

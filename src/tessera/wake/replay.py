@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import IO, Any
 
-from tessera.core.text_decoding import without_mark
+from tessera.core.text_decoding import strip_bom
 from tessera.wake.capture_log import replay_of
 from tessera.wake.client import Client
 from tessera.wake.errors import MissingCapability, NoService, WakeError
@@ -47,7 +47,7 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
     originals: dict[str, str] = {}
     would_send: set[str] = set()
     for number, written in enumerate(lines, 1):
-        line = without_mark(written) if number == 1 else written
+        line = strip_bom(written) if number == 1 else written
         if not line.strip():
             continue
         try:

@@ -16,7 +16,7 @@ import tty
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.wake import foreground, protocol
 from tessera.wake.client import Client, request_line
 from tessera.wake.errors import EndpointGone, Forbidden, NotFound, WakeError

@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.names import VERSION
+from tessera.core.runtime import Runtime
 from tessera.wake import ack_files, admission, deliveries, endpoint_registry, limits, protocol, queries
 from tessera.wake.capture_log import PAGE, Capture, missing, newest_known
 from tessera.wake.dispatch import Dispatcher

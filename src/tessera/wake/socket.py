@@ -14,8 +14,8 @@ from pathlib import Path
 
 from tessera.core.file_lock import locked
 from tessera.wake.errors import Busy, Forbidden, InvalidRequest
-from tessera.wake.folders import LOCK, SOCKET, check_length, make_private
 from tessera.wake.limits import CONNECTIONS_MAX
+from tessera.wake.paths import LOCK, SOCKET, check_length, make_private
 
 _LISTEN_FDS_START = 3  # First descriptor of socket activation. See sd_listen_fds(3).
 

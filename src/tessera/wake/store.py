@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 
 import apsw
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.storage import catalogue
-from tessera.storage.sqlite.connection import connect, refusal_of
+from tessera.storage.sqlite.connection import connect, translate_error
 from tessera.storage.sqlite.prepared_statements import prepare
 from tessera.wake.errors import Storage
 from tessera.wake.limits import EVENTS_KEPT_MAX
@@ -85,7 +85,7 @@ class Store:
                 statements=catalogue.load(("wake",)),
             )
         except apsw.Error as error:
-            raise Storage(refusal_of(error).detail) from error
+            raise Storage(translate_error(error).detail) from error
 
     def run(self, operation: Callable[..., T], *args: Any) -> T:
         """Run an operation in a transaction, commit it durably and return its result.
@@ -104,7 +104,7 @@ class Store:
                     self._connection.execute("rollback")
                 raise
         except apsw.Error as error:
-            raise Storage(refusal_of(error).detail) from error
+            raise Storage(translate_error(error).detail) from error
         self.runtime.reach("wake.commit.synced")
         if transaction.events:
             self.after_commit()

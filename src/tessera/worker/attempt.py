@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from tessera.core import errors
 from tessera.core.canonical_json import canonical, receipt_hash, strict_json
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.queue.models import Lease, Receipt
 from tessera.triage.causes import truncate_error
 from tessera.worker import reports

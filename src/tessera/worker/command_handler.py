@@ -17,7 +17,7 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
 from tessera.core.safe_text import shortened
-from tessera.core.temporary_folders import sweep
+from tessera.core.temporary_directories import sweep
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.worker import reports

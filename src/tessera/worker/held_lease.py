@@ -14,8 +14,8 @@ from msgspec import structs
 from tessera import models
 from tessera.client import AsyncTessera
 from tessera.core import errors
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.worker.lease_clock import StoreClock, deadline_us
 from tessera.worker.outcomes import Release
 

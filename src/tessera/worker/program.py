@@ -15,9 +15,9 @@ from typing import Any, Final
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.limits import OUTPUT_BYTES_MAX
-from tessera.core.process_group import Leash
+from tessera.core.process_group import Watchdog
 from tessera.core.safe_text import json_value, shortened
-from tessera.core.temporary_folders import Scratch
+from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.text_decoding import NotText, decoded, encoding_of
 from tessera.triage.causes import ANALYZED_BYTES_MAX, truncate_error
 from tessera.worker.agent_runs import AgentRun, parse_run
@@ -140,15 +140,15 @@ class Program:
 
     def start(self) -> None:
         """Start the command. Raise `OSError` if it cannot be started."""
-        self._directory = self._files.enter_context(Scratch(SCRATCH_PREFIX))
+        self._directory = self._files.enter_context(TemporaryDirectory(SCRATCH_PREFIX))
         for name, content in self._input_files.items():
             with self._create(name) as file:
                 file.write(content)
         stdin = self._files.enter_context((self._directory / "stdin").open("rb"))
         self._stdout = self._files.enter_context(self._create("stdout"))
         self._stderr = self._files.enter_context(self._create("stderr"))
-        self._leash = Leash()
-        self._files.callback(self._leash.let_go)
+        self._leash = Watchdog()
+        self._files.callback(self._leash.stop_watching)
         self._process = subprocess.Popen(  # noqa: S603 - runs the user's command by design
             self._command,
             stdin=stdin,
@@ -196,7 +196,7 @@ class Program:
         """Kill the rest of the group and return the exit code, or the negated signal number."""
         if self._process.returncode is None:
             self.signal(signal.SIGKILL)
-            self._leash.let_go()
+            self._leash.stop_watching()
         return self._process.wait()
 
     def verdict(self, text: bool) -> Verdict:

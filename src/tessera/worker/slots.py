@@ -16,9 +16,9 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 
 from tessera.client import AsyncTessera
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying
 from tessera.library import Tessera
 from tessera.queue.models import Empty, Lease, QueueCounts

@@ -21,17 +21,17 @@ class ThreadedTransport:
     """An async adapter that runs a synchronous transport's operations in a thread pool."""
 
     def __init__(self, door: Door, threads: ThreadPoolExecutor) -> None:
-        self._door = door
+        self._transport = door
         self._threads = threads
 
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation in the thread pool."""
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._threads, self._door.call, verb, ask, body)
+        return await loop.run_in_executor(self._threads, self._transport.call, verb, ask, body)
 
     def as_key(self, secret: str) -> ThreadedTransport:
         """Return an adapter that authenticates with the given API key."""
-        return ThreadedTransport(self._door.as_key(secret), self._threads)
+        return ThreadedTransport(self._transport.as_key(secret), self._threads)
 
     async def close(self) -> None:
         """Shut down the thread pool. The store stays open."""

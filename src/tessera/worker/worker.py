@@ -14,9 +14,9 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from tessera.app import open as open_store
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import TesseraError
 from tessera.core.limits import WORKER_CHARS_MAX
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.store_urls import Where
 from tessera.library import Tessera
 from tessera.worker.attempt import Handler

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.lite.workshop import furnish, put
+from tests.lite.workspace_helpers import furnish, put
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 

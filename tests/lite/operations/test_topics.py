@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.lite.claim_message import Commitments, decode
-from tests.lite.workshop import ROLE, furnish, put
+from tests.lite.workspace_helpers import ROLE, furnish, put
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.lite.workshop import ROLE, furnish, put
+from tests.lite.workspace_helpers import ROLE, furnish, put
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused, unchanged
 

@@ -12,7 +12,7 @@ from tessera.service.pages.activity import MINUTE_US, Activity
 from tessera.service.pages.charts import CHART_HEIGHT, CHART_WIDTH, NODE_HEIGHT, bars, picture
 from tessera.service.pages.lease_history import LeaseRecord, leases_of
 from tessera.service.pages.templates_rendering import document, duration, text
-from tessera.triage.queue_figures import DoneLately
+from tessera.triage.queue_stats import RecentThroughput
 from tessera.triage.rows import DoneInMinute
 
 
@@ -26,10 +26,10 @@ def event(type: str, token: int | None, at: str, worker: str = "w") -> Event:
     return Event(1, at, type, "q", "t", worker, token, "k", NULL)
 
 
-def lately(minute: int, *done: tuple[str, int, int], since: int | None = None) -> DoneLately:
+def lately(minute: int, *done: tuple[str, int, int], since: int | None = None) -> RecentThroughput:
     """Build the throughput data read at the end of a minute."""
     begin = None if since is None else since * MINUTE_US
-    return DoneLately([DoneInMinute(*one) for one in done], minute, begin, (minute + 1) * MINUTE_US - 1)
+    return RecentThroughput([DoneInMinute(*one) for one in done], minute, begin, (minute + 1) * MINUTE_US - 1)
 
 
 def test_counts_what_each_minute_did() -> None:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from tessera.core.limits import TASKS_LOOKED_MAX
+from tessera.core.limits import TASKS_SCANNED_MAX
 from tests.service.running import Running
 
 
 def test_an_old_task_is_found_counted_and_can_be_changed(service: Running, queue: str, visit) -> None:
     service.enqueue(queue, task_id="old", priority=9)
     batch = {"tasks": [{"queue": queue, "kind": "k", "brief": {}}] * 1_000}
-    for _ in range(TASKS_LOOKED_MAX // 1_000 + 1):
+    for _ in range(TASKS_SCANNED_MAX // 1_000 + 1):
         assert service.post("/v1/tasks/batch", batch).status == 201
 
     page = visit(service.admin, "/admin").get("/admin/tasks?min_priority=9")

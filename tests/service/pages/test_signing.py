@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.limits import SESSION_SECONDS, SESSIONS_PER_KEY_MAX, WRONG_KEYS_AT_ONCE
+from tessera.core.limits import SESSION_SECONDS, SESSIONS_PER_KEY_MAX, WRONG_KEYS_BURST
 from tessera.service.pages.sessions import Sessions
 from tessera.testing import World
 from tests.service.pages.browsing import Visitor, parked
@@ -78,7 +78,7 @@ def test_a_wrong_key_is_refused_and_throttled(own: Running) -> None:
     """An invalid key gives 401, and many give 429. A valid key is still accepted."""
     visitor = Visitor(own)
     form = visitor.get("/work", status=401).form("/work/sign-in")
-    for number in range(WRONG_KEYS_AT_ONCE):
+    for number in range(WRONG_KEYS_BURST):
         wrong = {**form, "key": f"tessera_{number:04d}{'x' * 39}"}
         assert "unknown" in visitor.post("/work/sign-in", wrong, status=401).text
     refused = visitor.post("/work/sign-in", {**form, "key": "tessera_9999"}, status=429)

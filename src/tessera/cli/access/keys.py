@@ -31,7 +31,7 @@ def keys() -> None:
 @click.option("--approval", metavar="TOKEN", help="The approval token required for `--effect public`.")
 @options.prints
 @options.makes_store
-def issue(store: Tessera, say: Any, **body: Any) -> None:
+def issue(store: Tessera, emit: Any, **body: Any) -> None:
     """Create an API key and print its secret, which is shown only once.
 
     \b
@@ -40,7 +40,7 @@ def issue(store: Tessera, say: Any, **body: Any) -> None:
     """
     issued = store.issue_key(**options.given(**body))
     grant = {name: getattr(issued.grant, name) for name in TOP_LEVEL_FIELDS}
-    say(issued, wire={"key": issued.key, "grant": issued.grant, **grant})
+    emit(issued, wire={"key": issued.key, "grant": issued.grant, **grant})
     _warn_about_unknown_queues(store, issued.grant.queues)
     click.echo("Save this key now. Only its hash is stored, so it cannot be shown again.", err=True)
 
@@ -59,28 +59,28 @@ def _warn_about_unknown_queues(store: Tessera, queues: list[str]) -> None:
 @options.paged("key", "ID")
 @options.prints
 @options.takes_store
-def list_(store: Tessera, say: Any, **page: Any) -> None:
+def list_(store: Tessera, emit: Any, **page: Any) -> None:
     """List API keys, oldest first, without their secrets.
 
     \b
     Example:
       tessera keys list --json
     """
-    say(store.keys_page(**page))
+    emit(store.keys_page(**page))
 
 
 @keys.command()
 @click.argument("key_id", metavar="ID")
 @options.prints
 @options.takes_store
-def revoke(store: Tessera, say: Any, key_id: str) -> None:
+def revoke(store: Tessera, emit: Any, key_id: str) -> None:
     """Revoke an API key immediately.
 
     \b
     Example:
       tessera keys revoke k_0198c2
     """
-    say(store.revoke_key(key_id))
+    emit(store.revoke_key(key_id))
 
 
 @click.group()
@@ -97,7 +97,7 @@ def approvals() -> None:
 @options.grant
 @options.prints
 @options.makes_store
-def issue_approval(store: Tessera, say: Any, **grant: Any) -> None:
+def issue_approval(store: Tessera, emit: Any, **grant: Any) -> None:
     """Approve one API key with exactly these permissions.
 
     Prints a single-use token for `tessera keys issue --approval`. The token expires after one hour.
@@ -107,4 +107,4 @@ def issue_approval(store: Tessera, say: Any, **grant: Any) -> None:
       tessera approvals issue --queue releases --effect public
       tessera keys issue --queue releases --effect public --approval TOKEN
     """
-    say(store.issue_approval(**options.given(**grant)))
+    emit(store.issue_approval(**options.given(**grant)))

@@ -7,15 +7,15 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 
 
-def grant(response: models.KeyGrant) -> Shown:
+def grant(response: models.KeyGrant) -> Renderable:
     """Render one API key as a table."""
     return keys(models.Keys([response], next=None))
 
 
-def keys(response: models.Keys) -> Shown:
+def keys(response: models.Keys) -> Renderable:
     """Render API keys as a table."""
     rows = (
         (
@@ -35,17 +35,17 @@ def keys(response: models.Keys) -> Shown:
     return text_layout.table(columns, rows, none="No API keys. Create one: tessera keys issue --name NAME")
 
 
-def issued(response: models.IssuedKey) -> Shown:
+def issued(response: models.IssuedKey) -> Renderable:
     """Render a new key's secret on its own line, followed by its permissions."""
     return Group(Text(response.key, "bold"), grant(response.grant))
 
 
-def approval(response: models.Approval) -> Shown:
+def approval(response: models.Approval) -> Renderable:
     """Render an approval token on its own line, followed by its expiry time."""
     return Group(Text(response.approval, "bold"), Text(f"Valid for one key until {response.expires_at}."))
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.KeyGrant: grant,
     models.Keys: keys,
     models.IssuedKey: issued,

@@ -14,39 +14,39 @@ from tessera.core.errors import InvalidRequest
 _NOTHING: Final = ("", "{}\n")  # all that remains of a file that held only Tessera's entries
 
 
-def change(path: Path, after: str, *, yes: bool, say: Any, note: str = "") -> None:
+def change(path: Path, after: str, *, yes: bool, emit: Any, note: str = "") -> None:
     """Show the diff to the new content `after`, ask for confirmation unless `yes`, and write the file.
 
     `note` is appended to the success message. A file that would be empty is removed.
     """
     difference = agent_files.difference(path, after)
     if not difference:
-        say({"path": str(path), "changed": False}, f"{path}: nothing to change")
+        emit({"path": str(path), "changed": False}, f"{path}: nothing to change")
         return
     click.echo(difference, err=True)
     if not yes:
         _confirm(f"Write this to {path}?")
     if after in _NOTHING and not path.is_symlink():
         path.unlink()
-        say({"path": str(path), "changed": True}, f"{path}: removed, because nothing else was in it")
+        emit({"path": str(path), "changed": True}, f"{path}: removed, because nothing else was in it")
         return
     agent_files.write(path, after)
-    say({"path": str(path), "changed": True}, f"{path}: written{note}")
+    emit({"path": str(path), "changed": True}, f"{path}: written{note}")
 
 
-def remove_file(path: Path, below: Path, *, yes: bool, say: Any) -> None:
+def remove_file(path: Path, below: Path, *, yes: bool, emit: Any) -> None:
     """Remove a file that Tessera created, asking for confirmation unless `yes`.
 
     Empty parent directories are removed too, up to `below`.
     """
     if not path.exists():
-        say({"path": str(path), "changed": False}, f"{path}: nothing to change")
+        emit({"path": str(path), "changed": False}, f"{path}: nothing to change")
         return
     click.echo(agent_files.difference(path, ""), err=True)
     if not yes:
         _confirm(f"Remove {path}?")
     agent_files.remove(path, below)
-    say({"path": str(path), "changed": True}, f"{path}: removed")
+    emit({"path": str(path), "changed": True}, f"{path}: removed")
 
 
 def _confirm(question: str) -> None:

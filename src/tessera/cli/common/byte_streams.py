@@ -84,7 +84,7 @@ def counted(file: BinaryIO, label: str) -> Iterator[Any]:
         yield ProgressReader(file, bar)
 
 
-def refuse_mixing(target: str) -> None:
+def check_output_target(target: str) -> None:
     """Raise `UsageError` if both the content and `--json` would go to standard output."""
     ctx = click.get_current_context()
     if target == STANDARD and ctx.params["as_json"]:
@@ -93,14 +93,14 @@ def refuse_mixing(target: str) -> None:
         )
 
 
-def write(content: models.Content, target: str, say: Any) -> None:
+def write(content: models.Content, target: str, emit: Any) -> None:
     """Write verified content to `target`. If that is a file, print the content's metadata."""
     with opened(target) as file:
         for piece in content.pieces:
             file.write(piece)
     if target != STANDARD:
         names = [name for name in content.__struct_fields__ if name != "pieces"]
-        say(content, wire={name: getattr(content, name) for name in names})
+        emit(content, wire={name: getattr(content, name) for name in names})
 
 
 @contextmanager

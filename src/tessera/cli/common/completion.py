@@ -11,7 +11,7 @@ from click.core import ParameterSource
 from click.shell_completion import CompletionItem
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import PAGE_MAX, TASKS_LOOKED_MAX
+from tessera.core.limits import PAGE_MAX, TASKS_SCANNED_MAX
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -34,7 +34,7 @@ def _queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
 def _tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
     """Return the newest page of tasks that contains an id starting with `prefix`."""
     page = store.find_tasks(limit=PAGE_MAX)
-    for _ in range(TASKS_LOOKED_MAX // PAGE_MAX - 1):
+    for _ in range(TASKS_SCANNED_MAX // PAGE_MAX - 1):
         if page.next is None or any(task.task_id.startswith(prefix) for task in page.tasks):
             break
         page = store.find_tasks(limit=PAGE_MAX, after=page.next)
@@ -47,11 +47,11 @@ def _suggestions(
     """Return the matching suggestions. Errors yield none, since a message would interrupt the user's
     typing.
     """
-    from tessera.cli.common.options import key_in, opened
+    from tessera.cli.common.options import opened, read_key
 
     key_file = ctx.params.get("key_file")
     with suppress(TesseraError, OSError, click.ClickException):
-        key = key_file and key_in(key_file)
+        key = key_file and read_key(key_file)
         with opened(_url(ctx), key, makes=False) as store:
             found = names(store, prefix)
         return [
@@ -62,9 +62,9 @@ def _suggestions(
 
 def _url(ctx: click.Context) -> str:
     """Return the URL of the store that the command would use."""
-    from tessera.cli.common.options import of_swarm
+    from tessera.cli.common.options import default_store_path
 
     source, url = ctx.get_parameter_source("url"), ctx.params["url"]
     if source is not ParameterSource.COMMANDLINE and (before := ctx.find_root().params.get("store")):
         return str(before)
-    return of_swarm(url) if source is ParameterSource.DEFAULT else str(url)
+    return default_store_path(url) if source is ParameterSource.DEFAULT else str(url)

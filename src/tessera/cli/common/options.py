@@ -43,14 +43,14 @@ def makes_store(body: Body) -> Body:
     return _with_store(body, makes=True)
 
 
-def looks_at_store(body: Body) -> Body:
+def polls_store(body: Body) -> Body:
     """Add the options of `takes_store` for a polling command, which retries an unreachable service only
     once.
     """
     return _with_store(body, makes=False, retries=1)
 
 
-def takes_store_of_agents(body: Body) -> Body:
+def takes_swarm_store(body: Body) -> Body:
     """Add the options of `takes_store`, and suggest `tessera up` if the store does not exist."""
     return _with_store(body, makes=False, of_agents=True)
 
@@ -68,7 +68,7 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
     def command(url: str, *args: Any, key_file: str | None, **options: Any) -> None:
         from tessera.cli.common.queue_names import suggesting_queues
 
-        key = key_file and key_in(key_file)
+        key = key_file and read_key(key_file)
         store = opened(url, key, makes=makes, retries=retries, of_agents=of_agents)
         with store, suggesting_queues(store):
             try:
@@ -120,7 +120,7 @@ def _require_store(url: str, *, of_agents: bool) -> None:
         raise NotFound(f"there is no store at {path}: check --store, or start the agents ({how})") from error
 
 
-def key_in(name: str) -> str:
+def read_key(name: str) -> str:
     """Read an API key from a file. Raise `BadParameter` if the file is not text."""
     try:
         return _content(name, KEY_FILE_BYTES_MAX).strip()
@@ -152,13 +152,13 @@ def takes_url(body: Body) -> Body:
     def command(*args: Any, url: str, **options: Any) -> None:
         ctx = click.get_current_context()
         if ctx.get_parameter_source("url") is click.core.ParameterSource.DEFAULT:
-            url = ctx.params["url"] = of_swarm(url)
+            url = ctx.params["url"] = default_store_path(url)
         body(url, *args, **options)
 
     return command
 
 
-def of_swarm(path: str) -> str:
+def default_store_path(path: str) -> str:
     """Resolve the default store path. Inside a repository with a `swarm.toml`, the store is next to that
     file.
     """
@@ -176,7 +176,7 @@ def prints(body: Body) -> Body:
     @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
     @functools.wraps(body)
     def command(*args: Any, as_json: bool, **options: Any) -> None:
-        body(*args, say=_say_json if as_json else _say, **options)
+        body(*args, emit=_emit_json if as_json else _emit, **options)
 
     return command
 
@@ -192,14 +192,14 @@ def hint(text: str) -> None:
         click.echo(text, err=True)
 
 
-def _say_json(result: object, wire: object = None) -> None:
+def _emit_json(result: object, wire: object = None) -> None:
     import msgspec
 
     click.echo(msgspec.json.encode(result if wire is None else wire))
 
 
-def _say(result: object, wire: object = None) -> None:
-    from tessera.cli.common.show_answer import show
+def _emit(result: object, wire: object = None) -> None:
+    from tessera.cli.common.render import show
 
     show(result)
 
@@ -295,7 +295,7 @@ class Seconds(Amount):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return the duration in seconds, checked against the range."""
         if isinstance(value, str):
-            from tessera.core.typed_times import seconds
+            from tessera.core.time_parsing import seconds
 
             try:
                 value = seconds(value)
@@ -325,8 +325,8 @@ class Instant(click.ParamType[int]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Parse a date, a time, a duration before now or a Unix time."""
-        from tessera.core.clock_and_chance import real_runtime
-        from tessera.core.typed_times import milliseconds_since_1970
+        from tessera.core.runtime import real_runtime
+        from tessera.core.time_parsing import milliseconds_since_1970
 
         now_ms = real_runtime().now_us() // 1_000
         try:

@@ -34,7 +34,7 @@ _FORCE_TERMINAL: Final = (
 )  # variables that make rich treat a pipe as a terminal
 
 
-class Shown(Protocol):
+class Renderable(Protocol):
     """Content that can be rendered as plain text or with rich."""
 
     def plain(self) -> str:
@@ -69,7 +69,7 @@ class Text:
 class Group:
     """Several pieces of content, stacked vertically."""
 
-    def __init__(self, *parts: Shown) -> None:
+    def __init__(self, *parts: Renderable) -> None:
         self._parts = parts
 
     def plain(self) -> str:
@@ -154,7 +154,7 @@ class Facts:
         return Panel(grid, title=self._title.drawn(), title_align="left", expand=False)
 
 
-def write(content: Shown) -> None:
+def write(content: Renderable) -> None:
     """Write content to standard output.
 
     Panels are fitted to the terminal. Tables keep their natural width, so that ids are never wrapped and can
@@ -182,7 +182,7 @@ def is_simple(text: str) -> bool:
     )  # a character is up to two cells wide
 
 
-def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Shown:
+def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Renderable:
     """Build a table from comma-separated column names, or return the text `none` if there are no rows.
 
     A column whose name ends in `?` is omitted if all its cells are empty.

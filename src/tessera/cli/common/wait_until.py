@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
 
 POLL_SECONDS: Final = 1.0  # the longest sleep, so that changes by other processes are noticed quickly
 Result = TypeVar("Result")
 
 
-def ask_until(
+def poll_until(
     poll: Callable[[], Result], pause: Callable[[Result], float | None], within: float | None
 ) -> Result:
     """Poll until `pause` returns None or `within` seconds have passed, and return the last result.

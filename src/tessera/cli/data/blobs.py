@@ -28,7 +28,7 @@ def blobs() -> None:
 @byte_streams.source
 @options.prints
 @options.makes_store
-def put(store: Tessera, say: Any, file: BinaryIO) -> None:
+def put(store: Tessera, emit: Any, file: BinaryIO) -> None:
     """Store a file of up to 16 MiB and print its SHA-256 hash.
 
     Use - as FILE to read from standard input.
@@ -40,7 +40,7 @@ def put(store: Tessera, say: Any, file: BinaryIO) -> None:
     """
     with byte_streams.counted(file, "storing") as source:
         stored = store.put_blob(source)
-    say(store.blob_meta(stored))
+    emit(store.blob_meta(stored))
 
 
 @blobs.command()
@@ -49,7 +49,7 @@ def put(store: Tessera, say: Any, file: BinaryIO) -> None:
 @byte_streams.target
 @options.prints
 @options.takes_store
-def get(store: Tessera, say: Any, sha256: str, part: Any, target: str) -> None:
+def get(store: Tessera, emit: Any, sha256: str, part: Any, target: str) -> None:
     """Write a blob to a file or standard output.
 
     The whole blob is verified against its hash first, even with --range.
@@ -59,19 +59,19 @@ def get(store: Tessera, say: Any, sha256: str, part: Any, target: str) -> None:
       tessera blobs get 9f86d081… --output report.pdf
       tessera blobs get 9f86d081… --range 0-1023 | head
     """
-    byte_streams.refuse_mixing(target)
-    byte_streams.write(store.blob_content(sha256, *(part or ())), target, say)
+    byte_streams.check_output_target(target)
+    byte_streams.write(store.blob_content(sha256, *(part or ())), target, emit)
 
 
 @blobs.command()
 @sha256
 @options.prints
 @options.takes_store
-def show(store: Tessera, say: Any, sha256: str) -> None:
+def show(store: Tessera, emit: Any, sha256: str) -> None:
     """Check that a blob exists. With --json, also print its size.
 
     \b
     Example:
       tessera blobs show 9f86d081…
     """
-    say(store.blob_meta(sha256))
+    emit(store.blob_meta(sha256))

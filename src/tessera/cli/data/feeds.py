@@ -30,14 +30,14 @@ def feeds() -> None:
 @options.paged("feed", "NAME")
 @options.prints
 @options.takes_store
-def list_feeds(store: Tessera, say: Any, **page: Any) -> None:
+def list_feeds(store: Tessera, emit: Any, **page: Any) -> None:
     """List feeds and their latest cursors.
 
     \b
     Example:
       tessera feeds list
     """
-    say(store.feeds_page(**page))
+    emit(store.feeds_page(**page))
 
 
 @feeds.command()
@@ -45,7 +45,7 @@ def list_feeds(store: Tessera, say: Any, **page: Any) -> None:
 @click.argument("payload", type=options.Document())
 @options.prints
 @options.makes_store
-def publish(store: Tessera, say: Any, feed: str, payload: Any) -> None:
+def publish(store: Tessera, emit: Any, feed: str, payload: Any) -> None:
     """Append a document to a feed, creating the feed if needed.
 
     PAYLOAD is JSON, @FILE, or - for standard input.
@@ -54,7 +54,7 @@ def publish(store: Tessera, say: Any, feed: str, payload: Any) -> None:
     Example:
       tessera feeds publish findings '{"file": "a.py", "line": 3}'
     """
-    say(store.publish_feed(feed, payload))
+    emit(store.publish_feed(feed, payload))
 
 
 @feeds.command()
@@ -70,7 +70,7 @@ def publish(store: Tessera, say: Any, feed: str, payload: Any) -> None:
 @click.option("--follow", is_flag=True, help="Keep printing new items until Ctrl-C.")
 @options.prints
 @options.takes_store
-def poll(store: Tessera, say: Any, feed: str, after: int, limit: int, wait: float, follow: bool) -> None:
+def poll(store: Tessera, emit: Any, feed: str, after: int, limit: int, wait: float, follow: bool) -> None:
     """Read a feed's items after a cursor, or follow the feed.
 
     Prints one page of items. With --follow, prints each item on its own line as it arrives.
@@ -81,13 +81,13 @@ def poll(store: Tessera, say: Any, feed: str, after: int, limit: int, wait: floa
       tessera feeds poll findings --follow --json
     """
     if not follow:
-        say(store.poll_feed(feed, after, limit=limit, wait_seconds=wait))
+        emit(store.poll_feed(feed, after, limit=limit, wait_seconds=wait))
         return
     try:
         while True:
             page = store.poll_feed(feed, after, limit=limit, wait_seconds=WAIT_SECONDS_MAX)
             for item in page.items:
-                say(item)
+                emit(item)
             after = page.next
     except KeyboardInterrupt:
         return

@@ -7,15 +7,15 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Shown, Text
+from tessera.cli.common.text_layout import Renderable, Text
 
 
-def blob(response: models.Blob) -> Shown:
+def blob(response: models.Blob) -> Renderable:
     """Render only a blob's hash, for use in shell scripts."""
     return Text(response.sha256)
 
 
-def content(response: models.Content) -> Shown:
+def content(response: models.Content) -> Renderable:
     """Render a summary of a finished download."""
     part = (
         f" ({response.first} to {response.first + response.length - 1} of {response.size:,})"
@@ -25,12 +25,12 @@ def content(response: models.Content) -> Shown:
     return Text(f"wrote {response.length:,} bytes{part}, verified against {response.sha256}")
 
 
-def bucket(response: models.BucketInfo) -> Shown:
+def bucket(response: models.BucketInfo) -> Renderable:
     """Render one bucket as a table."""
     return buckets(models.Buckets([response], next=None))
 
 
-def buckets(response: models.Buckets) -> Shown:
+def buckets(response: models.Buckets) -> Renderable:
     """Render buckets as a table."""
     rows = (
         (info.name, info.objects, f"{info.bytes:,}", text_layout.moment(info.created_at), info.description)
@@ -39,22 +39,22 @@ def buckets(response: models.Buckets) -> Shown:
     return text_layout.table("bucket, objects, bytes, created, description", rows, none="No buckets.")
 
 
-def version(response: models.ObjectMeta) -> Shown:
+def version(response: models.ObjectMeta) -> Renderable:
     """Render one object version as a table."""
     return _versions([response])
 
 
-def objects(response: models.Objects) -> Shown:
+def objects(response: models.Objects) -> Renderable:
     """Render objects as a table."""
     return _versions(response.objects)
 
 
-def versions(response: models.Versions) -> Shown:
+def versions(response: models.Versions) -> Renderable:
     """Render an object's versions as a table."""
     return _versions(response.versions)
 
 
-def _versions(metas: Iterable[models.ObjectMeta]) -> Shown:
+def _versions(metas: Iterable[models.ObjectMeta]) -> Renderable:
     rows = (
         (
             meta.key,
@@ -69,7 +69,7 @@ def _versions(metas: Iterable[models.ObjectMeta]) -> Shown:
     return text_layout.table("key, version, bytes, type, stored, sha256", rows, none="No objects found.")
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.Blob: blob,
     models.Content: content,
     models.BucketInfo: bucket,

@@ -40,7 +40,7 @@ def nouns() -> None:
 )
 @options.prints
 @options.takes_store
-def search(store: Tessera, say: Any, query: str, among: str | None, bucket: str | None, limit: int) -> None:
+def search(store: Tessera, emit: Any, query: str, among: str | None, bucket: str | None, limit: int) -> None:
     """Search the text of records and objects, best match first.
 
     Each result is summarized in at most 150 tokens. QUERY is plain text in any language and has no operators.
@@ -53,7 +53,7 @@ def search(store: Tessera, say: Any, query: str, among: str | None, bucket: str 
     """
     from tessera import models
 
-    say(models.Nouns(store.search_nouns(query, among, bucket, limit=limit)))
+    emit(models.Nouns(store.search_nouns(query, among, bucket, limit=limit)))
 
 
 @nouns.command()
@@ -61,7 +61,7 @@ def search(store: Tessera, say: Any, query: str, among: str | None, bucket: str 
 @home
 @options.prints
 @options.takes_store
-def show(store: Tessera, say: Any, ref: str, home: str | None) -> None:
+def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
     """Show a record's or object's metadata and recent versions.
 
     REF is STORE/KEY or BUCKET/KEY, as printed by `tessera nouns search`.
@@ -70,7 +70,7 @@ def show(store: Tessera, say: Any, ref: str, home: str | None) -> None:
     Example:
       tessera nouns show nouns/runbook.md
     """
-    say(store.noun(ref, home=home))
+    emit(store.noun(ref, home=home))
 
 
 @nouns.command()
@@ -83,7 +83,7 @@ def show(store: Tessera, say: Any, ref: str, home: str | None) -> None:
 @home
 @options.prints
 @options.takes_store
-def read(store: Tessera, say: Any, ref: str, first: int, length: int, **selector: Any) -> None:
+def read(store: Tessera, emit: Any, ref: str, first: int, length: int, **selector: Any) -> None:
     """Print part of a record's or object's text.
 
     REF is STORE/KEY or BUCKET/KEY, as printed by `tessera nouns search`.
@@ -92,4 +92,4 @@ def read(store: Tessera, say: Any, ref: str, first: int, length: int, **selector
     Example:
       tessera nouns read nouns/runbook.md --first 2000 --length 1000
     """
-    say(store.read_noun(ref, first, length, **selector))
+    emit(store.read_noun(ref, first, length, **selector))

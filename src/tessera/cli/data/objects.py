@@ -31,21 +31,21 @@ def buckets() -> None:
 @click.option("--description", metavar="TEXT", help="A description of the bucket. Default: unchanged.")
 @options.prints
 @options.makes_store
-def define(store: Tessera, say: Any, name: str, description: str | None) -> None:
+def define(store: Tessera, emit: Any, name: str, description: str | None) -> None:
     """Create a bucket or update its description.
 
     \b
     Example:
       tessera buckets define drafts --description "Texts before review"
     """
-    say(store.define_bucket(name, description))
+    emit(store.define_bucket(name, description))
 
 
 @buckets.command("list")
 @options.paged("bucket", "NAME")
 @options.prints
 @options.takes_store
-def list_buckets(store: Tessera, say: Any, **page: Any) -> None:
+def list_buckets(store: Tessera, emit: Any, **page: Any) -> None:
     """List buckets with their object counts and sizes.
 
     Sizes count only the latest version of each object.
@@ -54,7 +54,7 @@ def list_buckets(store: Tessera, say: Any, **page: Any) -> None:
     Example:
       tessera buckets list
     """
-    say(store.buckets_page(**page))
+    emit(store.buckets_page(**page))
 
 
 @click.group()
@@ -83,7 +83,7 @@ def objects() -> None:
 )
 @options.prints
 @options.makes_store
-def put(store: Tessera, say: Any, bucket: str, key: str, file: BinaryIO, **fields: Any) -> None:
+def put(store: Tessera, emit: Any, bucket: str, key: str, file: BinaryIO, **fields: Any) -> None:
     """Store a file as a new version of an object.
 
     The bucket must exist. KEY has up to 256 letters, digits or . _ : - (no slashes) and starts with a letter
@@ -97,7 +97,7 @@ def put(store: Tessera, say: Any, bucket: str, key: str, file: BinaryIO, **field
     """
     with byte_streams.counted(file, "storing") as source:
         stored = store.put_object(bucket, key, source, **options.given(**fields))
-    say(stored)
+    emit(stored)
 
 
 @objects.command()
@@ -108,7 +108,9 @@ def put(store: Tessera, say: Any, bucket: str, key: str, file: BinaryIO, **field
 @byte_streams.target
 @options.prints
 @options.takes_store
-def get(store: Tessera, say: Any, bucket: str, key: str, version: int | None, part: Any, target: str) -> None:
+def get(
+    store: Tessera, emit: Any, bucket: str, key: str, version: int | None, part: Any, target: str
+) -> None:
     """Write an object to a file or standard output.
 
     The whole object is verified against its hash first, even with --range.
@@ -118,9 +120,9 @@ def get(store: Tessera, say: Any, bucket: str, key: str, version: int | None, pa
       tessera objects get drafts plan.md --output plan.md
       tessera objects get drafts plan.md --version 1 --range -200
     """
-    byte_streams.refuse_mixing(target)
+    byte_streams.check_output_target(target)
     start, stop = part or (None, None)
-    byte_streams.write(store.object_content(bucket, key, version, start=start, stop=stop), target, say)
+    byte_streams.write(store.object_content(bucket, key, version, start=start, stop=stop), target, emit)
 
 
 @objects.command()
@@ -129,14 +131,14 @@ def get(store: Tessera, say: Any, bucket: str, key: str, version: int | None, pa
 @version
 @options.prints
 @options.takes_store
-def show(store: Tessera, say: Any, bucket: str, key: str, version: int | None) -> None:
+def show(store: Tessera, emit: Any, bucket: str, key: str, version: int | None) -> None:
     """Show an object's hash, size, media type and creation time.
 
     \b
     Example:
       tessera objects show drafts plan.md
     """
-    say(store.object_meta(bucket, key, version))
+    emit(store.object_meta(bucket, key, version))
 
 
 @objects.command("list")
@@ -145,14 +147,14 @@ def show(store: Tessera, say: Any, bucket: str, key: str, version: int | None) -
 @options.paged("key", "KEY")
 @options.prints
 @options.takes_store
-def list_objects(store: Tessera, say: Any, bucket: str, prefix: str, limit: int, after: str | None) -> None:
+def list_objects(store: Tessera, emit: Any, bucket: str, prefix: str, limit: int, after: str | None) -> None:
     """List the latest version of each object in a bucket.
 
     \b
     Example:
       tessera objects list drafts --prefix plan
     """
-    say(store.list_objects(bucket, prefix, limit=limit, after=after))
+    emit(store.list_objects(bucket, prefix, limit=limit, after=after))
 
 
 @objects.command()
@@ -161,11 +163,11 @@ def list_objects(store: Tessera, say: Any, bucket: str, prefix: str, limit: int,
 @options.paged("version", "N")
 @options.prints
 @options.takes_store
-def history(store: Tessera, say: Any, bucket: str, key: str, limit: int, after: int) -> None:
+def history(store: Tessera, emit: Any, bucket: str, key: str, limit: int, after: int) -> None:
     """List an object's versions, oldest first.
 
     \b
     Example:
       tessera objects history drafts plan.md
     """
-    say(store.object_history(bucket, key, limit=limit, after=after))
+    emit(store.object_history(bucket, key, limit=limit, after=after))

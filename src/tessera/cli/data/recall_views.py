@@ -7,18 +7,18 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.core.safe_text import visible
 
 
-def nouns(response: models.Nouns) -> Shown:
+def nouns(response: models.Nouns) -> Renderable:
     """Render search results, each with its summary below it."""
     if not response.nouns:
         return Text("No matches.")
     return Group(*(_search_result(result) for result in response.nouns))
 
 
-def noun(response: models.Noun) -> Shown:
+def noun(response: models.Noun) -> Renderable:
     """Render a record's or object's metadata and recent versions."""
     facts: dict[str, str | None] = {
         "title": response.title,
@@ -39,12 +39,12 @@ def noun(response: models.Noun) -> Shown:
     )
 
 
-def text(response: models.NounText) -> Shown:
+def text(response: models.NounText) -> Renderable:
     """Render only the text, with control characters escaped."""
     return Text(visible(response.text))
 
 
-def recalled(response: models.Recalled) -> Shown:
+def recalled(response: models.Recalled) -> Renderable:
     """Render matching reflexes and similar dead tasks, with their similarity scores."""
     steps = (
         (match.key, "exact" if match.exact else f"{match.score:.2f}", text_layout.short(match.step))
@@ -60,7 +60,7 @@ def recalled(response: models.Recalled) -> Shown:
     return Group(table, Text("Similar dead tasks:", "bold"), warnings)
 
 
-def _search_result(result: models.NounScent) -> Shown:
+def _search_result(result: models.NounScent) -> Renderable:
     home = "store" if result.bucket is None else "bucket"
     head = Text.assemble(
         (result.ref, "bold"),
@@ -69,7 +69,7 @@ def _search_result(result: models.NounScent) -> Shown:
     return Group(head, Text("\n".join(f"    {line}" for line in visible(result.summary).splitlines())))
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.Nouns: nouns,
     models.Noun: noun,
     models.NounText: text,

@@ -7,55 +7,55 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Shown, Text
+from tessera.cli.common.text_layout import Renderable, Text
 from tessera.core.canonical_json import strict_json
 
 
-def record(response: models.RecordVersion) -> Shown:
+def record(response: models.RecordVersion) -> Renderable:
     """Render only a record's JSON value, for use in pipes."""
     return Text(strict_json(response.value).decode())
 
 
-def written(response: models.Written) -> Shown:
+def written(response: models.Written) -> Renderable:
     """Render newly written record versions as a table."""
     return _versions(response.records)
 
 
-def records(response: models.Records) -> Shown:
+def records(response: models.Records) -> Renderable:
     """Render records as a table."""
     return _versions(response.records)
 
 
-def history(response: models.History) -> Shown:
+def history(response: models.History) -> Renderable:
     """Render a record's versions as a table."""
     return _versions(response.versions)
 
 
-def stores(response: models.Stores) -> Shown:
+def stores(response: models.Stores) -> Renderable:
     """Render record store names, one per line."""
     return Text(
         "\n".join(response.stores) or "No record stores. Write a record: tessera records put STORE KEY VALUE"
     )
 
 
-def published(response: models.Published) -> Shown:
+def published(response: models.Published) -> Renderable:
     """Render only a published item's cursor, for use in shell scripts."""
     return Text(str(response.cursor))
 
 
-def feeds(response: models.Feeds) -> Shown:
+def feeds(response: models.Feeds) -> Renderable:
     """Render feeds as a table."""
     rows = ((feed.feed, feed.head, text_layout.moment(feed.updated_at)) for feed in response.feeds)
     return text_layout.table("feed, head, published", rows, none="No feeds.")
 
 
-def item(response: models.FeedItem) -> Shown:
+def item(response: models.FeedItem) -> Renderable:
     """Render one feed item as a line, for `--follow`."""
     published_at = text_layout.moment(response.published_at)
     return Text(f"{response.cursor}  {published_at}  {text_layout.short(response.payload)}")
 
 
-def page(response: models.FeedPage) -> Shown:
+def page(response: models.FeedPage) -> Renderable:
     """Render a page of feed items as a table."""
     rows = (
         (entry.cursor, text_layout.moment(entry.published_at), text_layout.short(entry.payload))
@@ -65,7 +65,7 @@ def page(response: models.FeedPage) -> Shown:
     return text_layout.table("cursor, published, payload", rows, none=none)
 
 
-def _versions(versions: Iterable[models.RecordVersion]) -> Shown:
+def _versions(versions: Iterable[models.RecordVersion]) -> Renderable:
     rows = (
         (
             record.store,
@@ -79,7 +79,7 @@ def _versions(versions: Iterable[models.RecordVersion]) -> Shown:
     return text_layout.table("store, key, version, written, value", rows, none="No records found.")
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.RecordVersion: record,
     models.Written: written,
     models.Records: records,

@@ -39,7 +39,7 @@ def records() -> None:
 )
 @options.prints
 @options.makes_store
-def put(store: Tessera, say: Any, name: str, key: str, value: Any, expected_version: int | None) -> None:
+def put(store: Tessera, emit: Any, name: str, key: str, value: Any, expected_version: int | None) -> None:
     """Create a record or write a new version of it.
 
     VALUE is JSON, @FILE, or - for standard input.
@@ -52,14 +52,14 @@ def put(store: Tessera, say: Any, name: str, key: str, value: Any, expected_vers
     from tessera import models
 
     written = store.put_record(name, key, value, expected_version)
-    say(models.Written([written]), wire=written)
+    emit(models.Written([written]), wire=written)
 
 
 @records.command("put-batch")
 @click.argument("writes", type=options.Documents(WRITES_PER_BATCH_MAX), metavar="FILE")
 @options.prints
 @options.makes_store
-def put_batch(store: Tessera, say: Any, writes: list[Any]) -> None:
+def put_batch(store: Tessera, emit: Any, writes: list[Any]) -> None:
     """Write up to 100 records atomically, in any record stores.
 
     FILE (or - for standard input) contains JSON Lines or a JSON array. Each entry has "store", "key", "value"
@@ -71,7 +71,7 @@ def put_batch(store: Tessera, say: Any, writes: list[Any]) -> None:
     """
     from tessera import models
 
-    say(models.Written(store.put_records(writes)))
+    emit(models.Written(store.put_records(writes)))
 
 
 @records.command()
@@ -80,7 +80,7 @@ def put_batch(store: Tessera, say: Any, writes: list[Any]) -> None:
 @click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
 @options.prints
 @options.takes_store
-def get(store: Tessera, say: Any, name: str, key: str, version: int | None) -> None:
+def get(store: Tessera, emit: Any, name: str, key: str, version: int | None) -> None:
     """Print a record's value. With --json, include its metadata.
 
     \b
@@ -88,7 +88,7 @@ def get(store: Tessera, say: Any, name: str, key: str, version: int | None) -> N
       tessera records get facts capital
       tessera records get facts capital --version 1 --json
     """
-    say(store.get_record(name, key, version))
+    emit(store.get_record(name, key, version))
 
 
 @records.command()
@@ -97,14 +97,14 @@ def get(store: Tessera, say: Any, name: str, key: str, version: int | None) -> N
 @options.paged("version", "N")
 @options.prints
 @options.takes_store
-def history(store: Tessera, say: Any, name: str, key: str, limit: int, after: int) -> None:
+def history(store: Tessera, emit: Any, name: str, key: str, limit: int, after: int) -> None:
     """List a record's versions, oldest first.
 
     \b
     Example:
       tessera records history facts capital
     """
-    say(store.record_history(name, key, limit=limit, after=after))
+    emit(store.record_history(name, key, limit=limit, after=after))
 
 
 @records.command("list")
@@ -113,25 +113,25 @@ def history(store: Tessera, say: Any, name: str, key: str, limit: int, after: in
 @options.paged("key", "KEY")
 @options.prints
 @options.takes_store
-def list_records(store: Tessera, say: Any, name: str, prefix: str, limit: int, after: str | None) -> None:
+def list_records(store: Tessera, emit: Any, name: str, prefix: str, limit: int, after: str | None) -> None:
     """List the latest version of each record in a record store.
 
     \b
     Example:
       tessera records list facts --prefix cap
     """
-    say(store.list_records(name, prefix, limit, after=after))
+    emit(store.list_records(name, prefix, limit, after=after))
 
 
 @records.command()
 @options.paged("store", "NAME")
 @options.prints
 @options.takes_store
-def stores(store: Tessera, say: Any, **page: Any) -> None:
+def stores(store: Tessera, emit: Any, **page: Any) -> None:
     """List the record stores that contain records.
 
     \b
     Example:
       tessera records stores
     """
-    say(store.stores_page(**page))
+    emit(store.stores_page(**page))

@@ -36,7 +36,7 @@ def reflex() -> None:
 )
 @options.prints
 @options.makes_store
-def learn(store: Tessera, say: Any, key: str, trigger: str, step: Any, expected_version: int | None) -> None:
+def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected_version: int | None) -> None:
     """Save a step to take when a situation comes up again.
 
     TRIGGER describes the situation. STEP is JSON, @FILE, or - for standard input.
@@ -50,7 +50,7 @@ def learn(store: Tessera, say: Any, key: str, trigger: str, step: Any, expected_
 
     if not phrases(trigger):
         raise InvalidRequest("TRIGGER: must contain at least one word, or no query could match it")
-    say(store.put_record(REFLEXES, key, {"trigger": trigger, "step": step}, expected_version))
+    emit(store.put_record(REFLEXES, key, {"trigger": trigger, "step": step}, expected_version))
 
 
 @reflex.command()
@@ -64,7 +64,7 @@ def learn(store: Tessera, say: Any, key: str, trigger: str, step: Any, expected_
 )
 @options.prints
 @options.takes_store
-def match(store: Tessera, say: Any, query: str, limit: int) -> None:
+def match(store: Tessera, emit: Any, query: str, limit: int) -> None:
     """Find reflexes and dead tasks that are similar to a query.
 
     Dead tasks are listed as a warning that similar work has failed before.
@@ -73,4 +73,4 @@ def match(store: Tessera, say: Any, query: str, limit: int) -> None:
     Example:
       tessera reflex match "rotate keys"
     """
-    say(store.match_reflex(query, limit=limit))
+    emit(store.match_reflex(query, limit=limit))

@@ -45,7 +45,7 @@ def notes() -> None:
 @click.option("--worker", metavar="NAME", help="The author's name. Optional for the lease holder.")
 @options.prints
 @options.takes_store
-def add(store: Tessera, say: Any, text: str, **target: Any) -> None:
+def add(store: Tessera, emit: Any, text: str, **target: Any) -> None:
     """Add a note to a task or a queue.
 
     TEXT may be @FILE, or - for standard input. Workers receive the note when they claim the task, or any task
@@ -55,7 +55,7 @@ def add(store: Tessera, say: Any, text: str, **target: Any) -> None:
     Example:
       tessera notes add "Skip the vendored files." --queue review --worker ann
     """
-    say(store.note(text, **target))
+    emit(store.note(text, **target))
 
 
 @notes.command("list")
@@ -69,14 +69,14 @@ def add(store: Tessera, say: Any, text: str, **target: Any) -> None:
 @options.paged("note", "ID")
 @options.prints
 @options.takes_store
-def list_notes(store: Tessera, say: Any, **filters: Any) -> None:
+def list_notes(store: Tessera, emit: Any, **filters: Any) -> None:
     """List notes, oldest first.
 
     \b
     Example:
       tessera notes list --task t_0198c2
     """
-    say(store.notes(**filters))
+    emit(store.notes(**filters))
 
 
 @click.group()
@@ -101,14 +101,14 @@ def questions() -> None:
 )
 @options.prints
 @options.takes_store
-def ask(store: Tessera, say: Any, task_id: str, fencing_token: int, question: str, **fields: Any) -> None:
+def ask(store: Tessera, emit: Any, task_id: str, fencing_token: int, question: str, **fields: Any) -> None:
     """Ask a question about a leased task and keep working.
 
     \b
     Example:
       tessera questions ask t_0198c2 1 "Which licence?"
     """
-    say(store.ask(task_id, fencing_token, question, **fields))
+    emit(store.ask(task_id, fencing_token, question, **fields))
 
 
 @questions.command()
@@ -119,7 +119,7 @@ def ask(store: Tessera, say: Any, task_id: str, fencing_token: int, question: st
 )
 @options.prints
 @options.takes_store
-def answer(store: Tessera, say: Any, question_id: str, answer: Any, worker: str | None) -> None:
+def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str | None) -> None:
     """Answer a question.
 
     ANSWER is JSON, @FILE, or - for standard input. A task that is parked on the question resumes.
@@ -128,21 +128,21 @@ def answer(store: Tessera, say: Any, question_id: str, answer: Any, worker: str 
     Example:
       tessera questions answer q_0198c2 '"Apache-2.0"' --worker ann
     """
-    say(store.answer(question_id, answer, worker=worker))
+    emit(store.answer(question_id, answer, worker=worker))
 
 
 @questions.command()
 @_QUESTION
 @options.prints
 @options.takes_store
-def show(store: Tessera, say: Any, question_id: str) -> None:
+def show(store: Tessera, emit: Any, question_id: str) -> None:
     """Show one question and its answer.
 
     \b
     Example:
       tessera questions show q_0198c2 --json
     """
-    say(store.question(question_id))
+    emit(store.question(question_id))
 
 
 @questions.command("list")
@@ -152,14 +152,14 @@ def show(store: Tessera, say: Any, question_id: str) -> None:
 @options.paged("question", "ID")
 @options.prints
 @options.takes_store
-def list_questions(store: Tessera, say: Any, **filters: Any) -> None:
+def list_questions(store: Tessera, emit: Any, **filters: Any) -> None:
     """List questions and their answers.
 
     \b
     Example:
       tessera questions list --queue review --open
     """
-    say(store.questions(**filters))
+    emit(store.questions(**filters))
 
 
 @click.group()
@@ -178,7 +178,7 @@ def instructions() -> None:
 @click.option("--kind", metavar="KIND", help="Apply only to this kind of task.")
 @options.prints
 @options.takes_store
-def set_(store: Tessera, say: Any, queue: str, text: str, kind: str | None) -> None:
+def set_(store: Tessera, emit: Any, queue: str, text: str, kind: str | None) -> None:
     """Set a queue's instructions.
 
     TEXT may be @FILE, or - for standard input. Empty text removes the instructions. Each worker receives the
@@ -188,14 +188,14 @@ def set_(store: Tessera, say: Any, queue: str, text: str, kind: str | None) -> N
     Example:
       tessera instructions set review "Answer in English." --kind code
     """
-    say(store.set_instructions(queue, text, kind=kind))
+    emit(store.set_instructions(queue, text, kind=kind))
 
 
 @instructions.command("show")
 @options.queue
 @options.prints
 @options.takes_store
-def show_instructions(store: Tessera, say: Any, queue: str) -> None:
+def show_instructions(store: Tessera, emit: Any, queue: str) -> None:
     """Show a queue's instructions, general ones first.
 
     \b
@@ -204,4 +204,4 @@ def show_instructions(store: Tessera, say: Any, queue: str) -> None:
     """
     from tessera import models
 
-    say(models.QueueInstructions(store.instructions(queue)))
+    emit(models.QueueInstructions(store.instructions(queue)))

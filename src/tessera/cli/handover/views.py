@@ -8,17 +8,17 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.core.canonical_json import json_text
 from tessera.core.safe_text import visible
 from tessera.queue.input_schema import template
 
 
-def _note(answer: models.Note) -> Shown:
+def _note(answer: models.Note) -> Renderable:
     return _notes(models.Notes([answer], next=None))
 
 
-def _notes(answer: models.Notes) -> Shown:
+def _notes(answer: models.Notes) -> Renderable:
     rows = (
         (note.note_id, text_layout.moment(note.created_at), note.worker or note.key_id, note.text)
         for note in answer.notes
@@ -26,7 +26,7 @@ def _notes(answer: models.Notes) -> Shown:
     return text_layout.table("note, created, by, text", rows, none="No notes.")
 
 
-def _question(answer: models.Question) -> Shown:
+def _question(answer: models.Question) -> Renderable:
     waits = "not answered yet" + ("; the park has timed out" if answer.timed_out else "")
     facts = {
         "question": answer.question,
@@ -50,7 +50,7 @@ def _by(who: str | None, at: str | None) -> str | None:
     return None if at is None else f"{text_layout.moment(at)} by {who or 'the owner'}"
 
 
-def _questions(answer: models.Questions) -> Shown:
+def _questions(answer: models.Questions) -> Renderable:
     rows = (
         (
             question.question_id,
@@ -68,12 +68,12 @@ def _questions(answer: models.Questions) -> Shown:
     )
 
 
-def _instructions(answer: models.Instructions) -> Shown:
+def _instructions(answer: models.Instructions) -> Renderable:
     title = f"{answer.queue}, {answer.kind or 'every kind'}, version {answer.version}"
     return Group(Text(title, "bold"), Text(visible(answer.text or "(removed)")))
 
 
-def _queue_instructions(answer: models.QueueInstructions) -> Shown:
+def _queue_instructions(answer: models.QueueInstructions) -> Renderable:
     return (
         Group(*map(_instructions, answer.instructions)) if answer.instructions else Text("No instructions.")
     )
@@ -102,12 +102,12 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
     }
 
 
-def _handover(answer: models.Handover) -> Shown:
+def _handover(answer: models.Handover) -> Renderable:
     found = facts(answer)
     return text_layout.Facts(answer.title, found if any(found.values()) else {"notes": "nothing yet"}, "")
 
 
-def _overview(answer: models.Overview) -> Shown:
+def _overview(answer: models.Overview) -> Renderable:
     rows = (
         (
             task.task_id,
@@ -137,7 +137,7 @@ def progress_text(progress: models.Progress) -> str:
     return " ".join(filter(None, (share, progress.line)))
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.Note: _note,
     models.Notes: _notes,
     models.Question: _question,

@@ -48,7 +48,7 @@ PARTS: Final = (
 @options.takes_store
 def claim(
     store: Tessera,
-    say: Any,
+    emit: Any,
     queues: tuple[str, ...],
     worker: str,
     kinds: tuple[str, ...],
@@ -85,10 +85,10 @@ def claim(
         response = store.claim_batch_or_wait(queues, worker, limit, **request)
     if isinstance(response, models.Empty):
         nothing: dict[str, object] = {"lease": None} if limit is None else {"leases": []}
-        say(response, wire={**nothing, "retry_after_seconds": response.retry_after_seconds})
+        emit(response, wire={**nothing, "retry_after_seconds": response.retry_after_seconds})
         _explain_empty(store, queues)
     else:
-        say(response)
+        emit(response)
 
 
 def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
@@ -121,7 +121,7 @@ def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
 @click.option("--renew", is_flag=True, help="Get a new lease and token, to work past the hard deadline.")
 @options.prints
 @options.takes_store
-def heartbeat(store: Tessera, say: Any, task_id: str, fencing_token: int, **progress: Any) -> None:
+def heartbeat(store: Tessera, emit: Any, task_id: str, fencing_token: int, **progress: Any) -> None:
     """Extend a lease and report progress.
 
     Heartbeats extend a lease only up to its hard deadline. Use --renew for longer work.
@@ -131,7 +131,7 @@ def heartbeat(store: Tessera, say: Any, task_id: str, fencing_token: int, **prog
       tessera heartbeat t_0198c2 1 --progress "page 12 of 30" --fraction 0.4
       tessera heartbeat t_0198c2 1 --renew --checkpoint '{"page": 12}'
     """
-    say(store.heartbeat(task_id, fencing_token, **progress))
+    emit(store.heartbeat(task_id, fencing_token, **progress))
 
 
 @click.command()
@@ -143,7 +143,7 @@ def heartbeat(store: Tessera, say: Any, task_id: str, fencing_token: int, **prog
 @options.prints
 @options.takes_store
 def read_lease(
-    store: Tessera, say: Any, task_id: str, fencing_token: int, part: str, first: int, length: int
+    store: Tessera, emit: Any, task_id: str, fencing_token: int, part: str, first: int, length: int
 ) -> None:
     """Read a large part of a lease in chunks.
 
@@ -151,7 +151,7 @@ def read_lease(
     Example:
       tessera read-lease t_0198c2 1 children --first 4096
     """
-    say(store.read_lease(task_id, fencing_token, part, first, length))
+    emit(store.read_lease(task_id, fencing_token, part, first, length))
 
 
 @click.command()
@@ -173,7 +173,7 @@ def read_lease(
 def submit(
     ctx: click.Context,
     store: Tessera,
-    say: Any,
+    emit: Any,
     task_id: str,
     fencing_token: int,
     output: Any,
@@ -196,7 +196,7 @@ def submit(
     if omitted and not failed:
         raise click.UsageError("OUTPUT is missing; pass null to submit no output", ctx)
     key = idempotency_key or f"{task_id}:{fencing_token}"
-    say(store.submit(task_id, fencing_token, output, key, ok=not failed, error=error))
+    emit(store.submit(task_id, fencing_token, output, key, ok=not failed, error=error))
 
 
 @click.command()
@@ -205,7 +205,7 @@ def submit(
 @click.argument("children", type=options.DOCUMENT)
 @options.prints
 @options.takes_store
-def split(store: Tessera, say: Any, task_id: str, fencing_token: int, children: Any) -> None:
+def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children: Any) -> None:
     """Split a task into child tasks and wait for them.
 
     CHILDREN is a JSON list, @FILE, or - for standard input. Each child is an object with a brief. Its kind,
@@ -220,7 +220,7 @@ def split(store: Tessera, say: Any, task_id: str, fencing_token: int, children: 
 
     if not isinstance(children, list):
         raise click.BadParameter("not a JSON list", param_hint="'CHILDREN'")
-    say(models.Children(store.split(task_id, fencing_token, children)))
+    emit(models.Children(store.split(task_id, fencing_token, children)))
 
 
 @click.command()
@@ -241,7 +241,7 @@ def split(store: Tessera, say: Any, task_id: str, fencing_token: int, children: 
 )
 @options.prints
 @options.takes_store
-def park(store: Tessera, say: Any, task_id: str, fencing_token: int, reason: str, **settings: Any) -> None:
+def park(store: Tessera, emit: Any, task_id: str, fencing_token: int, reason: str, **settings: Any) -> None:
     """Suspend a task until it receives input.
 
     Ends the lease without counting a failure. REASON is the question to answer with `tessera resume`.
@@ -250,7 +250,7 @@ def park(store: Tessera, say: Any, task_id: str, fencing_token: int, reason: str
     Example:
       tessera park t_0198c2 1 "which licence?" --resume-within 86400
     """
-    say(store.park(task_id, fencing_token, reason, **options.given(**settings)))
+    emit(store.park(task_id, fencing_token, reason, **options.given(**settings)))
 
 
 @click.command()
@@ -261,7 +261,7 @@ def park(store: Tessera, say: Any, task_id: str, fencing_token: int, reason: str
 )
 @options.prints
 @options.takes_store
-def resume(store: Tessera, say: Any, task_id: str, input: Any, park: int | None) -> None:
+def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None) -> None:
     """Provide the input that a parked task is waiting for.
 
     INPUT is JSON, @FILE, or - for standard input.
@@ -270,7 +270,7 @@ def resume(store: Tessera, say: Any, task_id: str, input: Any, park: int | None)
     Example:
       tessera resume t_0198c2 '{"licence": "Apache-2.0"}' --park 1
     """
-    say(store.resume(task_id, input, park))
+    emit(store.resume(task_id, input, park))
 
 
 @click.command()
@@ -298,7 +298,7 @@ def resume(store: Tessera, say: Any, task_id: str, input: Any, park: int | None)
 @options.prints
 @options.takes_store
 def release(
-    store: Tessera, say: Any, task_id: str, fencing_token: int, delay_seconds: float, **pause: Any
+    store: Tessera, emit: Any, task_id: str, fencing_token: int, delay_seconds: float, **pause: Any
 ) -> None:
     """Release a task without counting a failure.
 
@@ -309,4 +309,4 @@ def release(
       tessera release t_0198c2 1 --delay 60
       tessera release t_0198c2 1 --pause 90 --resource account:acme
     """
-    say(store.release(task_id, fencing_token, delay_seconds, **pause))
+    emit(store.release(task_id, fencing_token, delay_seconds, **pause))

@@ -25,7 +25,7 @@ def guide() -> None:
     click.echo(text(), nl=False)
 
 
-def change_skill(client: str, name: str, path: Path | None, *, remove: bool, yes: bool, say: Any) -> None:
+def change_skill(client: str, name: str, path: Path | None, *, remove: bool, yes: bool, emit: Any) -> None:
     """Install or remove the guide as a skill, after asking for confirmation."""
     from tessera.cli.common.agent_files import change, remove_file
     from tessera.core.guide import skill
@@ -36,6 +36,6 @@ def change_skill(client: str, name: str, path: Path | None, *, remove: bool, yes
         path = path.absolute()
         root = path.parent.parent
     if remove:
-        remove_file(path, root, yes=yes, say=say)
+        remove_file(path, root, yes=yes, emit=emit)
     else:
-        change(path, skill(name), yes=yes, say=say)
+        change(path, skill(name), yes=yes, emit=emit)

@@ -36,7 +36,7 @@ def jobs() -> None:
 @click.option("--model", required=True, metavar="NAME", help="The model that runs the job.")
 @options.prints
 @options.takes_store
-def register(store: Tessera, say: Any, task_id: str, fencing_token: int, job_id: str, model: str) -> None:
+def register(store: Tessera, emit: Any, task_id: str, fencing_token: int, job_id: str, model: str) -> None:
     """Register a model job for a leased task.
 
     Repeating the command with the same arguments changes nothing.
@@ -45,7 +45,7 @@ def register(store: Tessera, say: Any, task_id: str, fencing_token: int, job_id:
     Example:
       tessera jobs register t_0198c2 1 resp_68af --model muse-large
     """
-    say(store.register_job(task_id, fencing_token, job_id, model))
+    emit(store.register_job(task_id, fencing_token, job_id, model))
 
 
 @jobs.command()
@@ -60,7 +60,7 @@ def register(store: Tessera, say: Any, task_id: str, fencing_token: int, job_id:
 @click.option("--cost-usd", type=options.Dollars(min=0), metavar="USD", help="The cost in US dollars.")
 @options.prints
 @options.takes_store
-def update(store: Tessera, say: Any, job_id: str, **changes: Any) -> None:
+def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
     """Update a job's status, usage or cost.
 
     Omitted values are unchanged. The output shows the status `cancel_requested` if the job should be stopped.
@@ -76,7 +76,7 @@ def update(store: Tessera, say: Any, job_id: str, **changes: Any) -> None:
     if not given:
         ctx = click.get_current_context()
         raise click.UsageError("nothing to update; specify --status, --usage or --cost-usd", ctx)
-    say(store.update_job(job_id, **given))
+    emit(store.update_job(job_id, **given))
 
 
 @jobs.command("list")
@@ -84,11 +84,11 @@ def update(store: Tessera, say: Any, job_id: str, **changes: Any) -> None:
 @options.paged("job", "JOB_ID")
 @options.prints
 @options.takes_store
-def list_(store: Tessera, say: Any, task_id: str | None, limit: int, after: str | None) -> None:
+def list_(store: Tessera, emit: Any, task_id: str | None, limit: int, after: str | None) -> None:
     """List the model jobs of one task or of all tasks, oldest first.
 
     \b
     Example:
       tessera jobs list t_0198c2 --json
     """
-    say(store.jobs(task_id, limit=limit, after=after))
+    emit(store.jobs(task_id, limit=limit, after=after))

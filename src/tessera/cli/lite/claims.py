@@ -48,7 +48,7 @@ def _claim_options(body: options.Body) -> options.Body:
 @_claim_options
 @options.prints
 @options.takes_store
-def claim_next(store: Tessera, say: Any, queue: str, **attempt: Any) -> None:
+def claim_next(store: Tessera, emit: Any, queue: str, **attempt: Any) -> None:
     """Claim the next task in a workspace's queue.
 
     Prints the task, its lease and the proof of the claim. Exits with status 1 if the claim is rejected, and
@@ -58,7 +58,7 @@ def claim_next(store: Tessera, say: Any, queue: str, **attempt: Any) -> None:
     Example:
       tessera lite claim-next drafts --agent agt_ann --idempotency-key first
     """
-    _print_claim(say, store.claim_next(queue, **options.given(**attempt)))
+    _print_claim(emit, store.claim_next(queue, **options.given(**attempt)))
 
 
 @click.command()
@@ -66,7 +66,7 @@ def claim_next(store: Tessera, say: Any, queue: str, **attempt: Any) -> None:
 @_claim_options
 @options.prints
 @options.takes_store
-def claim(store: Tessera, say: Any, task_id: str, **attempt: Any) -> None:
+def claim(store: Tessera, emit: Any, task_id: str, **attempt: Any) -> None:
     """Try to claim a specific task.
 
     Another agent may win the task first. Exits with status 1 if the claim is rejected.
@@ -75,11 +75,11 @@ def claim(store: Tessera, say: Any, task_id: str, **attempt: Any) -> None:
     Example:
       tessera lite claim task_0198c2 --agent agt_ann --idempotency-key first
     """
-    _print_claim(say, store.claim_task(task_id, **options.given(**attempt)))
+    _print_claim(emit, store.claim_task(task_id, **options.given(**attempt)))
 
 
-def _print_claim(say: Any, response: models.ClaimAnswer) -> None:
-    say(response)
+def _print_claim(emit: Any, response: models.ClaimAnswer) -> None:
+    emit(response)
     if response.status == "rejected":
         raise click.exceptions.Exit(1)
 
@@ -94,20 +94,20 @@ def _print_claim(say: Any, response: models.ClaimAnswer) -> None:
 @options.paged("claim", "ID")
 @options.prints
 @options.takes_store
-def claims(store: Tessera, say: Any, **filters: Any) -> None:
+def claims(store: Tessera, emit: Any, **filters: Any) -> None:
     """List claims, oldest first.
 
     \b
     Example:
       tessera lite claims --workspace ws_acme --state claimed
     """
-    say(store.claims(**filters))
+    emit(store.claims(**filters))
 
 
 @click.command()
 @options.prints
 @options.takes_store
-def recover(store: Tessera, say: Any) -> None:
+def recover(store: Tessera, emit: Any) -> None:
     """Finish claims that were interrupted.
 
     A running service does this automatically.
@@ -116,4 +116,4 @@ def recover(store: Tessera, say: Any) -> None:
     Example:
       tessera lite recover
     """
-    say(store.recover_claims())
+    emit(store.recover_claims())

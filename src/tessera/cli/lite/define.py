@@ -35,42 +35,42 @@ def workspace() -> None:
 @NAME
 @options.prints
 @options.makes_store
-def define_workspace(store: Tessera, say: Any, workspace_id: str, name: str) -> None:
+def define_workspace(store: Tessera, emit: Any, workspace_id: str, name: str) -> None:
     """Create or rename a workspace. WS must start with ws_.
 
     \b
     Example:
       tessera lite workspace define ws_acme --name "Acme Ltd"
     """
-    say(store.define_workspace(workspace_id, name))
+    emit(store.define_workspace(workspace_id, name))
 
 
 @workspace.command("list")
 @options.paged("workspace", "WS")
 @options.prints
 @options.takes_store
-def list_(store: Tessera, say: Any, **page: Any) -> None:
+def list_(store: Tessera, emit: Any, **page: Any) -> None:
     """List the workspaces that you can access.
 
     \b
     Example:
       tessera lite workspace list
     """
-    say(store.workspaces_page(**page))
+    emit(store.workspaces_page(**page))
 
 
 @workspace.command("show")
 @click.argument("workspace_id", metavar="WS")
 @options.prints
 @options.takes_store
-def show(store: Tessera, say: Any, workspace_id: str) -> None:
+def show(store: Tessera, emit: Any, workspace_id: str) -> None:
     """Show one workspace with its roles, queues and agents.
 
     \b
     Example:
       tessera lite workspace show ws_acme
     """
-    say(store.workspace(workspace_id))
+    emit(store.workspace(workspace_id))
 
 
 @click.group()
@@ -107,7 +107,7 @@ def role() -> None:
 )
 @options.prints
 @options.takes_store
-def define_role(store: Tessera, say: Any, workspace_id: str, role_id: str, name: str, **given: Any) -> None:
+def define_role(store: Tessera, emit: Any, workspace_id: str, role_id: str, name: str, **given: Any) -> None:
     """Create or update a role. ROLE must start with role_.
 
     A role's topic cannot be changed later.
@@ -116,7 +116,7 @@ def define_role(store: Tessera, say: Any, workspace_id: str, role_id: str, name:
     Example:
       tessera lite role define role_writer --workspace ws_acme --name Writer --lease-seconds 900
     """
-    say(store.define_role(workspace_id, role_id, name, **options.given(**given)))
+    emit(store.define_role(workspace_id, role_id, name, **options.given(**given)))
 
 
 @click.group()
@@ -134,7 +134,7 @@ def queue() -> None:
 @WORKSPACE
 @options.prints
 @options.takes_store
-def assign(store: Tessera, say: Any, workspace_id: str, queue: str) -> None:
+def assign(store: Tessera, emit: Any, workspace_id: str, queue: str) -> None:
     """Permanently assign a queue to a workspace.
 
     The queue must never have contained a task.
@@ -144,7 +144,7 @@ def assign(store: Tessera, say: Any, workspace_id: str, queue: str) -> None:
       tessera queues define drafts
       tessera lite queue assign drafts --workspace ws_acme
     """
-    say(store.assign_queue(workspace_id, queue))
+    emit(store.assign_queue(workspace_id, queue))
 
 
 @click.group()
@@ -175,14 +175,14 @@ def agent() -> None:
 )
 @options.prints
 @options.takes_store
-def define_agent(store: Tessera, say: Any, workspace_id: str, agent_id: str, **given: Any) -> None:
+def define_agent(store: Tessera, emit: Any, workspace_id: str, agent_id: str, **given: Any) -> None:
     """Create or update an agent. AGENT must start with agt_.
 
     \b
     Example:
       tessera lite agent define agt_ann --workspace ws_acme --role role_writer --capability english
     """
-    say(store.define_agent(workspace_id, agent_id, **options.given(**given)))
+    emit(store.define_agent(workspace_id, agent_id, **options.given(**given)))
 
 
 @click.group()
@@ -220,7 +220,7 @@ def task() -> None:
 )
 @options.prints
 @options.takes_store
-def define_task(store: Tessera, say: Any, queue: str, **spec: Any) -> None:
+def define_task(store: Tessera, emit: Any, queue: str, **spec: Any) -> None:
     """Add a task to a workspace's queue and print its id.
 
     \b
@@ -229,4 +229,4 @@ def define_task(store: Tessera, say: Any, queue: str, **spec: Any) -> None:
     """
     from tessera import models
 
-    say(models.Enqueued(store.define_lite_task(queue_id=queue, **options.given(**spec))))
+    emit(models.Enqueued(store.define_lite_task(queue_id=queue, **options.given(**spec))))

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 )
 @options.prints
 @options.takes_store
-def verify(store: Tessera, say: Any, topic_id: str | None, mirror: str | None) -> None:
+def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) -> None:
     """Verify all claims against the ordered log.
 
     Replays each topic from its first message, recomputes the running hashes and winners, and compares them
@@ -39,7 +39,7 @@ def verify(store: Tessera, say: Any, topic_id: str | None, mirror: str | None) -
     """
     with progress() as report:
         verified = store.verify_topics(topic_id, mirror=mirror, tell=report)
-    say(verified)
+    emit(verified)
     if not verified.ok:
         raise click.exceptions.Exit(1)
 
@@ -93,7 +93,7 @@ def _export_claims(store: Tessera, topic_id: str) -> None:
 @click.argument("workspace_id", metavar="WS")
 @options.prints
 @options.takes_store
-def secret(store: Tessera, say: Any, workspace_id: str) -> None:
+def secret(store: Tessera, emit: Any, workspace_id: str) -> None:
     """Print the secret that hides a workspace's ids in the log.
 
     The secret is printed in hex. Anyone who has it can link the hashes in the log to ids, so share it only
@@ -105,7 +105,7 @@ def secret(store: Tessera, say: Any, workspace_id: str) -> None:
     """
     from tessera.lite.models import WorkspaceSecret
 
-    say(WorkspaceSecret(workspace_id, store.workspace_secret(workspace_id)))
+    emit(WorkspaceSecret(workspace_id, store.workspace_secret(workspace_id)))
 
 
 @click.command()
@@ -128,7 +128,7 @@ def verifier(language: str) -> None:
 @click.command()
 @options.prints
 @options.takes_store
-def topic(store: Tessera, say: Any) -> None:
+def topic(store: Tessera, emit: Any) -> None:
     """Create a topic on the configured Hedera network.
 
     Pass its id to `tessera lite role define --topic`. Only the holder of the submit key can write to it.
@@ -139,4 +139,4 @@ def topic(store: Tessera, say: Any) -> None:
     """
     from tessera.lite.models import MadeTopic
 
-    say(MadeTopic(store.make_topic()))
+    emit(MadeTopic(store.make_topic()))

@@ -7,18 +7,18 @@ from typing import Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.core.safe_text import visible
 
 NO_WORKSPACES = "No workspaces. Create one: tessera lite workspace define WS --name LABEL"
 
 
-def workspace(response: models.Workspace) -> Shown:
+def workspace(response: models.Workspace) -> Renderable:
     """Render one workspace as a table."""
     return workspaces(models.Workspaces([response], next=None))
 
 
-def workspaces(response: models.Workspaces) -> Shown:
+def workspaces(response: models.Workspaces) -> Renderable:
     """Render workspaces as a table."""
     rows = (
         (entry.workspace_id, entry.name, text_layout.moment(entry.created_at))
@@ -27,7 +27,7 @@ def workspaces(response: models.Workspaces) -> Shown:
     return text_layout.table("workspace, name, created", rows, none=NO_WORKSPACES)
 
 
-def workspace_view(response: models.WorkspaceView) -> Shown:
+def workspace_view(response: models.WorkspaceView) -> Renderable:
     """Render a workspace with its roles, queues and agents."""
     return Group(
         workspace(models.Workspace(response.workspace_id, response.name, response.created_at)),
@@ -37,22 +37,22 @@ def workspace_view(response: models.WorkspaceView) -> Shown:
     )
 
 
-def role(response: models.Role) -> Shown:
+def role(response: models.Role) -> Renderable:
     """Render one role as a table."""
     return _roles([response])
 
 
-def queue(response: models.WorkspaceQueue) -> Shown:
+def queue(response: models.WorkspaceQueue) -> Renderable:
     """Render a queue's assignment to a workspace as a table."""
     return text_layout.table("queue, workspace", [(response.queue_id, response.workspace_id)], none="")
 
 
-def agent(response: models.Agent) -> Shown:
+def agent(response: models.Agent) -> Renderable:
     """Render one agent as a table."""
     return _agents([response])
 
 
-def claimed(response: models.Claimed) -> Shown:
+def claimed(response: models.Claimed) -> Renderable:
     """Render a claimed task with its lease, its proof and the command to submit its result."""
     facts: dict[str, str | None] = {
         "title": response.title,
@@ -66,24 +66,24 @@ def claimed(response: models.Claimed) -> Shown:
     return text_layout.Facts(f"{response.task_id}: claimed", facts, "leased")
 
 
-def no_tasks(response: models.NoTasks) -> Shown:
+def no_tasks(response: models.NoTasks) -> Renderable:
     """Report that no task is available, and when to retry."""
     hint = _retry_hint(response.retry_after_seconds)
     return Text(f"No tasks for {response.agent_id} in {response.queue_id}. {hint}")
 
 
-def missed(response: models.Missed) -> Shown:
+def missed(response: models.Missed) -> Renderable:
     """Report that the requested task could not be claimed, and when to retry."""
     return Text(f"{response.task_id} is not available. {_retry_hint(response.retry_after_seconds)}")
 
 
-def rejected(response: models.Rejected) -> Shown:
+def rejected(response: models.Rejected) -> Renderable:
     """Report why a claim was rejected, and whether a retry could succeed."""
     advice = "A retry may succeed." if response.retryable else "Retrying will not help."
     return Text(f"Rejected: {response.reason}. {advice}")
 
 
-def claims(response: models.Claims) -> Shown:
+def claims(response: models.Claims) -> Renderable:
     """Render claims as a table."""
     rows = (
         (
@@ -104,13 +104,13 @@ def claims(response: models.Claims) -> Shown:
     return text_layout.table(columns, rows, none="No claims found.")
 
 
-def recovered(response: models.Recovered) -> Shown:
+def recovered(response: models.Recovered) -> Renderable:
     """Render the number of recovered claims by outcome."""
     ended = f"{response.claimed} claimed, {response.missed} missed, {response.void} void"
     return Text(f"{ended}; {response.verified} proofs verified")
 
 
-def topics_verified(response: models.TopicsVerified) -> Shown:
+def topics_verified(response: models.TopicsVerified) -> Renderable:
     """Render a verdict for each topic, followed by the first problem in each."""
     rows = (
         (
@@ -142,18 +142,18 @@ def topics_verified(response: models.TopicsVerified) -> Shown:
     return Group(table, *problems, *unread)
 
 
-def secret(response: models.WorkspaceSecret) -> Shown:
+def secret(response: models.WorkspaceSecret) -> Renderable:
     """Render only the secret, so that the output can be redirected to a file."""
     return Text(response.secret)
 
 
-def made_topic(response: models.MadeTopic) -> Shown:
+def made_topic(response: models.MadeTopic) -> Renderable:
     """Render a new topic's id and the command that uses it."""
     topic_id = response.topic_id
     return Text(f"Created topic {topic_id}. To use it: tessera lite role define … --topic {topic_id}")
 
 
-def _roles(roles: list[models.Role]) -> Shown:
+def _roles(roles: list[models.Role]) -> Renderable:
     rows = (
         (role.role_id, role.name, role.topic_id, role.lease_seconds, "\n".join(role.accounts))
         for role in roles
@@ -161,7 +161,7 @@ def _roles(roles: list[models.Role]) -> Shown:
     return text_layout.table("role, name, topic, lease (s), accounts", rows, none="No roles.")
 
 
-def _agents(agents: list[models.Agent]) -> Shown:
+def _agents(agents: list[models.Agent]) -> Renderable:
     rows = (
         (
             agent.agent_id,
@@ -182,7 +182,7 @@ def _retry_hint(seconds: int) -> str:
     return f"Try again in {seconds} s."
 
 
-VIEWS: Final[dict[type[models.Model], Callable[..., Shown]]] = {
+VIEWS: Final[dict[type[models.Model], Callable[..., Renderable]]] = {
     models.Workspace: workspace,
     models.Workspaces: workspaces,
     models.WorkspaceView: workspace_view,

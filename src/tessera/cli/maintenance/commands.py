@@ -12,12 +12,12 @@ import click
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
-    from tessera.core.progress import Tell
+    from tessera.core.progress import ProgressCallback
     from tessera.library import Tessera
 
 
 @contextmanager
-def progress() -> Iterator[Tell]:
+def progress() -> Iterator[ProgressCallback]:
     """Show a progress bar on standard error, if it is a terminal, and yield the callback that updates it."""
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
@@ -57,7 +57,7 @@ def _existing(url: str) -> Iterator[Tessera]:
 )
 @options.prints
 @options.takes_url
-def verify(url: str, say: Any, roots: tuple[TextIO, ...]) -> None:
+def verify(url: str, emit: Any, roots: tuple[TextIO, ...]) -> None:
     """Check the store's integrity.
 
     Checks receipts, hashes, record versions, counts, leases, dependencies, the event log and the database
@@ -70,7 +70,7 @@ def verify(url: str, say: Any, roots: tuple[TextIO, ...]) -> None:
     """
     with _existing(url) as store, progress() as on_progress:
         verified = store.verify(tell=on_progress, roots=[file.read() for file in roots])
-    say(verified)
+    emit(verified)
     if not verified.ok:
         raise click.exceptions.Exit(1)
 
@@ -81,7 +81,7 @@ def verify(url: str, say: Any, roots: tuple[TextIO, ...]) -> None:
 @click.option("--unsound", is_flag=True, help="Keep the backup even if it fails verification.")
 @options.prints
 @options.takes_url
-def backup(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
+def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     """Back up the store to a file.
 
     The backup is a consistent snapshot, so workers can keep running. It is written to a temporary file and
@@ -93,7 +93,7 @@ def backup(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
     """
     with _existing(url) as store, progress() as on_progress:
         result = store.backup(file, force=force, unsound=unsound, tell=on_progress)
-    say(result)
+    emit(result)
 
 
 @click.command()
@@ -102,7 +102,7 @@ def backup(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
 @click.option("--unsound", is_flag=True, help="Restore the backup even if it fails verification.")
 @options.prints
 @options.takes_url
-def restore(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
+def restore(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     """Restore a store from a backup.
 
     Releases all leases, and moves fencing tokens and event numbers past any that were issued after the
@@ -116,14 +116,14 @@ def restore(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
 
     with progress() as on_progress:
         restored = tessera.restore(file, url, force=force, unsound=unsound, tell=on_progress)
-    say(restored)
+    emit(restored)
 
 
 @click.command("new-epoch")
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt, which only appears on a terminal.")
 @options.prints
 @options.takes_url
-def new_epoch(url: str, say: Any, yes: bool) -> None:
+def new_epoch(url: str, emit: Any, yes: bool) -> None:
     """Invalidate all leases and fencing tokens.
 
     Run this after restoring a store without `tessera restore`, for example with pg_restore, point-in-time
@@ -140,13 +140,13 @@ def new_epoch(url: str, say: Any, yes: bool) -> None:
     existing(url)
     if not yes and sys.stdin.isatty():
         click.confirm("Release all leases and invalidate all fencing tokens?", abort=True, err=True)
-    say(tessera.new_epoch(url))
+    emit(tessera.new_epoch(url))
 
 
 @click.command()
 @options.prints
 @options.takes_url
-def doctor(url: str, say: Any) -> None:
+def doctor(url: str, emit: Any) -> None:
     """Diagnose problems with the store and suggest fixes.
 
     Checks the database file, disk space, locks, the clock and overdue work. Changes nothing. Exits 1 if a
@@ -159,6 +159,6 @@ def doctor(url: str, say: Any) -> None:
     import tessera
 
     diagnosis = tessera.doctor(url)
-    say(diagnosis)
+    emit(diagnosis)
     if not diagnosis.ok:
         raise click.exceptions.Exit(1)

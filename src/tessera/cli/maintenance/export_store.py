@@ -16,7 +16,7 @@ from tessera.core.safe_text import visible
 from tessera.core.text_decoding import TextReader
 
 if TYPE_CHECKING:
-    from tessera.core.progress import Tell
+    from tessera.core.progress import ProgressCallback
     from tessera.library import Tessera
 
 
@@ -74,7 +74,7 @@ def export(
 @click.argument("file", type=click.File("rb"))
 @options.prints
 @options.makes_store
-def import_(store: Tessera, say: Any, file: BinaryIO) -> None:
+def import_(store: Tessera, emit: Any, file: BinaryIO) -> None:
     """Import a file written by `tessera export`.
 
     Use - as FILE to read standard input. Tasks keep their ids, receipts and idempotency keys. Leased tasks
@@ -89,12 +89,12 @@ def import_(store: Tessera, say: Any, file: BinaryIO) -> None:
     """
     with progress() as on_progress:
         imported = store.import_lines(_lines(file, on_progress))
-    say(imported)
+    emit(imported)
     if imported.passed_over:
         raise click.exceptions.Exit(1)
 
 
-def _lines(file: BinaryIO, on_progress: Tell) -> Iterator[dict[str, Any]]:
+def _lines(file: BinaryIO, on_progress: ProgressCallback) -> Iterator[dict[str, Any]]:
     """Parse each line as JSON. Blank lines become empty objects, to keep line numbers in errors correct."""
     try:
         size = _size(file)

@@ -16,7 +16,7 @@ from tessera.cli.maintenance.commands import progress
 @click.argument("target", metavar="TO")
 @click.option("--unsound", is_flag=True, help="Migrate the store even if it fails verification.")
 @options.prints
-def migrate_store(say: Any, source: str, target: str, unsound: bool) -> None:
+def migrate_store(emit: Any, source: str, target: str, unsound: bool) -> None:
     """Migrate a store between SQLite, PostgreSQL and D1.
 
     FROM and TO are file paths, postgresql:// URLs or d1:// URLs (Cloudflare D1). Stop every process that uses
@@ -42,4 +42,4 @@ def migrate_store(say: Any, source: str, target: str, unsound: bool) -> None:
     except KeyboardInterrupt:
         click.echo("Interrupted. Run the same command again to resume.", err=True)
         raise click.exceptions.Exit(1) from None
-    say(moved)
+    emit(moved)

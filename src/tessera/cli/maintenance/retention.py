@@ -49,14 +49,14 @@ def retention() -> None:
 @retention.command()
 @options.prints
 @options.takes_store
-def show(store: Tessera, say: Any) -> None:
+def show(store: Tessera, emit: Any) -> None:
     """List the retention periods and how much each has removed.
 
     \b
     Example:
       tessera retention show
     """
-    say(store.retention())
+    emit(store.retention())
 
 
 @retention.command("set")
@@ -68,7 +68,7 @@ def show(store: Tessera, say: Any) -> None:
 @options.prints
 @options.takes_store
 def set_(
-    store: Tessera, say: Any, what: str, name: str, days: float | None, dry_run: bool, yes: bool
+    store: Tessera, emit: Any, what: str, name: str, days: float | None, dry_run: bool, yes: bool
 ) -> None:
     """Set a retention period.
 
@@ -91,7 +91,7 @@ def set_(
     if days is not None:
         expired = store.expired(what, name, days)
         if dry_run:
-            say(expired)
+            emit(expired)
             return
         if expired.number:
             click.echo(
@@ -103,13 +103,13 @@ def set_(
                 click.confirm("Set the retention period?", abort=True, err=True)
     elif dry_run:
         raise click.UsageError(f"--dry-run needs a number of days: {FOREVER!r} removes nothing")
-    say(store.set_retention(what, name, days))
+    emit(store.set_retention(what, name, days))
 
 
 @retention.command()
 @options.prints
 @options.takes_store
-def run(store: Tessera, say: Any) -> None:
+def run(store: Tessera, emit: Any) -> None:
     """Remove all expired data now.
 
     Otherwise the service's reaper removes it gradually in the background.
@@ -120,7 +120,7 @@ def run(store: Tessera, say: Any) -> None:
     """
     from tessera.retention.models import Removed
 
-    say(Removed(removed=store.remove_expired(), more=False))
+    emit(Removed(removed=store.remove_expired(), more=False))
 
 
 @retention.command()
@@ -152,7 +152,7 @@ def root(store: Tessera) -> None:
 )
 @options.prints
 @options.takes_store
-def proof(store: Tessera, say: Any, task_id: str, root_file: BinaryIO | None) -> None:
+def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -> None:
     """Show the receipts of a removed task, with their proofs.
 
     The --json output can be checked offline with a script from `tessera retention verifier`.
@@ -162,7 +162,7 @@ def proof(store: Tessera, say: Any, task_id: str, root_file: BinaryIO | None) ->
       tessera retention proof pr-7 --root root.txt --json > proof.json
     """
     if root_file is None:
-        say(store.removed_task(task_id))
+        emit(store.removed_task(task_id))
         return
     try:
         _, size, digest, *_ = decoded(root_file.read()).splitlines()
@@ -176,7 +176,7 @@ def proof(store: Tessera, say: Any, task_id: str, root_file: BinaryIO | None) ->
         raise click.ClickException(
             "the receipts do not match that root: it belongs to another store, or the receipts have changed"
         )
-    say(proved)
+    emit(proved)
 
 
 @retention.command()

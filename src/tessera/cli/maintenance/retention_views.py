@@ -7,11 +7,11 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.core.safe_text import visible
 
 
-def retention(response: models.Retention) -> Shown:
+def retention(response: models.Retention) -> Renderable:
     """Show a table of retention periods and the number of receipts in the signed tree."""
     rows = ((period.what, period.name, _days(period.days), period.removed) for period in response.terms)
     table = text_layout.table(
@@ -27,24 +27,24 @@ def retention(response: models.Retention) -> Shown:
     return Group(table, Text(summary))
 
 
-def term(response: models.Term) -> Shown:
+def term(response: models.Term) -> Renderable:
     """Show one retention period."""
     period = "forever" if response.days is None else f"for {_days(response.days)}"
     return Text(visible(f"{response.what} of {response.name} are kept {period}."))
 
 
-def expired(response: models.Expired) -> Shown:
+def expired(response: models.Expired) -> Renderable:
     """Show how much a retention period would remove."""
     oldest = "" if response.oldest_at is None else f" (oldest: {text_layout.moment(response.oldest_at)})"
     return Text(visible(f"{response.number:,} {response.what} of {response.name} would be removed{oldest}."))
 
 
-def removed(response: models.Removed) -> Shown:
+def removed(response: models.Removed) -> Renderable:
     """Show how many items were removed."""
     return Text(f"{response.removed:,} removed.")
 
 
-def removed_task(response: models.RemovedTaskView) -> Shown:
+def removed_task(response: models.RemovedTaskView) -> Renderable:
     """Show a removed task and a table of its receipts."""
     rows = (
         (receipt.fencing_token, receipt.state, text_layout.moment(receipt.at), receipt.sha256, receipt.leaf)
@@ -58,7 +58,7 @@ def _days(days: float | None) -> str:
     return "forever" if days is None else f"{days:g} days"
 
 
-VIEWS: Final[dict[type, Callable[[Any], Shown]]] = {
+VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {
     models.Retention: retention,
     models.Term: term,
     models.Expired: expired,

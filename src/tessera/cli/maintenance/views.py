@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.core.safe_text import visible
 
 LEVELS: Final = {"fine": "green", "note": "yellow", "act": "bold red"}
@@ -17,7 +17,7 @@ REPAIR_HINT: Final = (
 )
 
 
-def verified(response: models.Verified) -> Shown:
+def verified(response: models.Verified) -> Renderable:
     """Show a table of the checks, followed by their findings."""
     rows = ((check.name, check.looked_at, check.wrong) for check in response.checks)
     table = text_layout.table("check, checked, problems", rows, none="Nothing was checked.")
@@ -29,7 +29,7 @@ def verified(response: models.Verified) -> Shown:
     return Group(table, Text("The store FAILED verification:", "bold red"), *lines, Text(REPAIR_HINT))
 
 
-def backed_up(response: models.BackedUp) -> Shown:
+def backed_up(response: models.BackedUp) -> Renderable:
     """Show the backup's path, size and last event."""
     extent = (
         "no events"
@@ -45,7 +45,7 @@ def _verdict(result: models.Verified) -> str:
     return "verified" if result.ok else "FAILED verification (run `tessera verify` for details)"
 
 
-def restored(response: models.Restored) -> Shown:
+def restored(response: models.Restored) -> Renderable:
     """Show what a restore changed and what the user should check next."""
     instant = response.epoch.last_event_at or "the store's creation"
     lines = [
@@ -64,7 +64,7 @@ def restored(response: models.Restored) -> Shown:
     return Text(visible("\n".join(lines)))
 
 
-def epoch(response: models.Epoch) -> Shown:
+def epoch(response: models.Epoch) -> Renderable:
     """Show what a new epoch invalidated."""
     return Text(visible("\n".join(_epoch_lines(response))))
 
@@ -78,7 +78,7 @@ def _epoch_lines(epoch: models.Epoch) -> list[str]:
     ]
 
 
-def moved(response: models.Moved) -> Shown:
+def moved(response: models.Moved) -> Renderable:
     """Show the result of a migration and the next step."""
     lines = [
         f"Copied and compared {response.rows:,} rows from {response.source} to {response.target}: "
@@ -89,14 +89,14 @@ def moved(response: models.Moved) -> Shown:
     return Text(visible("\n".join(lines)))
 
 
-def imported(response: models.Imported) -> Shown:
+def imported(response: models.Imported) -> Renderable:
     """Show the import's totals and the reason for each skipped entry."""
     lines = [f"{response.imported} imported, {response.known} already present."]
     lines += [f"skipped: {name}: {reason}" for name, reason in response.passed_over.items()]
     return Text(visible("\n".join(lines)))
 
 
-def diagnosis(response: models.Diagnosis) -> Shown:
+def diagnosis(response: models.Diagnosis) -> Renderable:
     """Show one line per check, with the suggested fix under each problem."""
     lines = []
     for advice in response.advice:
@@ -117,7 +117,7 @@ def diagnosis(response: models.Diagnosis) -> Shown:
     return Group(*lines, Text(summary, "green" if response.ok else "bold red"))
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.Verified: verified,
     models.BackedUp: backed_up,
     models.Restored: restored,

@@ -52,7 +52,7 @@ def mcp() -> None:
 @key_file
 @options.takes_url
 def install(
-    url: str, key_file: str | None, say: Any, client: str, name: str, path: Path | None, **flags: bool
+    url: str, key_file: str | None, emit: Any, client: str, name: str, path: Path | None, **flags: bool
 ) -> None:
     """Add Tessera's tools to Claude Code or Codex, or remove them.
 
@@ -74,12 +74,12 @@ def install(
     from tessera.cli.mcp.check import find_problem
 
     if flags["skill"]:
-        change_skill(client, name, path, remove=flags["remove"], yes=flags["yes"], say=say)
+        change_skill(client, name, path, remove=flags["remove"], yes=flags["yes"], emit=emit)
         return
     path = path or config_files.default_path(client, Path.home(), os.environ)
     entry = None if flags["remove"] else config_files.entry(client, url, key_file)
-    change(path, config_files.text_with(client, path, name, entry), yes=flags["yes"], say=say)
-    problem = None if entry is None else find_problem(url, key_file and options.key_in(key_file))
+    change(path, config_files.text_with(client, path, name, entry), yes=flags["yes"], emit=emit)
+    problem = None if entry is None else find_problem(url, key_file and options.read_key(key_file))
     if problem is not None:
         click.echo(f"warning: the agent cannot use the tools yet: {problem}", err=True)
 
@@ -111,4 +111,4 @@ def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool) -
     from tessera.mcp.tool_server import CLAIMERS_TOOLS, form
 
     without = CLAIMERS_TOOLS if held else frozenset()
-    serve(url, key_file and options.key_in(key_file), form(wide=tools == "all", short=short), without)
+    serve(url, key_file and options.read_key(key_file), form(wide=tools == "all", short=short), without)

@@ -103,7 +103,7 @@ class _Local:
         once = tool.ask({name: value for name, value in arguments.items() if name not in waitable.FIELDS})[1]
         while True:
             response = await self._call_once(tool.row.name, once)
-            if waitable.is_enough(response) or clock() >= until:
+            if waitable.ends_wait(response) or clock() >= until:
                 return response
             await asyncio.sleep(POLL_SECONDS)
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 @options.takes_catalog
 def send(
     mail: Mail,
-    say: Any,
+    emit: Any,
     as_: str | None,
     to: str | None,
     to_id: str | None,
@@ -51,7 +51,7 @@ def send(
     tag_list = [tag.strip() for tag in (tags or "").split(",") if tag.strip()]
     actor = options.actor(as_)
     filename = mail.send(actor, recipient, options.body_text(message), tags=tag_list, **draft)
-    say({"filename": filename}, filename)
+    emit({"filename": filename}, filename)
     if wake:
         from tessera.cli.message.wake import notify
 
@@ -66,7 +66,7 @@ def send(
 @options.acting
 @options.prints
 @options.takes_catalog
-def reply(mail: Mail, say: Any, as_: str | None, filename: str, message: str | None, **draft: Any) -> None:
+def reply(mail: Mail, emit: Any, as_: str | None, filename: str, message: str | None, **draft: Any) -> None:
     """Reply to a message in your inbox or archive.
 
     \b
@@ -74,7 +74,7 @@ def reply(mail: Mail, say: Any, as_: str | None, filename: str, message: str | N
       tessera message reply 1786550000123-abc123.md --as dev4.reviewer -m 'looks fine'
     """
     sent = mail.reply(options.actor(as_), filename, options.body_text(message), **draft)
-    say({"filename": sent}, sent)
+    emit({"filename": sent}, sent)
 
 
 @click.command()
@@ -88,7 +88,7 @@ def reply(mail: Mail, say: Any, as_: str | None, filename: str, message: str | N
 @options.prints
 @options.takes_catalog
 def sent(
-    mail: Mail, say: Any, address: str | None, id_: str | None, as_: str | None, count: bool, **filters: Any
+    mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str | None, count: bool, **filters: Any
 ) -> None:
     """List the messages that an agent has sent.
 
@@ -110,7 +110,7 @@ def sent(
     if count:
         click.echo(views.certain_count(history))
         return
-    say(history, views.sent(mail.find(agent).agent.shown, history))
+    emit(history, views.sent(mail.find(agent).agent.shown, history))
 
 
 def _check_recipient(mail: Mail, sender: str, to: str) -> None:
@@ -146,7 +146,7 @@ def _check_recipient(mail: Mail, sender: str, to: str) -> None:
 @options.takes_catalog
 def ls(
     mail: Mail,
-    say: Any,
+    emit: Any,
     address: str | None,
     id_: str | None,
     as_: str | None,
@@ -168,7 +168,7 @@ def ls(
     if count:
         click.echo(len(rows))
         return
-    say(rows, views.listing(mail.shown(agent), "archive" if archive else "inbox", rows))
+    emit(rows, views.listing(mail.shown(agent), "archive" if archive else "inbox", rows))
 
 
 @click.command()
@@ -180,7 +180,7 @@ def ls(
 @options.prints
 @options.takes_catalog
 def read(
-    mail: Mail, say: Any, names: tuple[str, ...], id_: str | None, as_: str | None, archive: bool, raw: bool
+    mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None, archive: bool, raw: bool
 ) -> None:
     """Show a message from the inbox or archive.
 
@@ -196,7 +196,7 @@ def read(
     if raw:
         click.echo(message.raw, nl=False)
         return
-    say(message.row, views.message(message.row))
+    emit(message.row, views.message(message.row))
 
 
 @click.command()
@@ -205,7 +205,7 @@ def read(
 @options.acting
 @options.prints
 @options.takes_catalog
-def archive(mail: Mail, say: Any, names: tuple[str, ...], id_: str | None, as_: str | None) -> None:
+def archive(mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None) -> None:
     """Move a message from the inbox to the archive.
 
     Does nothing if the message is already archived.
@@ -216,7 +216,7 @@ def archive(mail: Mail, say: Any, names: tuple[str, ...], id_: str | None, as_: 
     """
     agent, filename = options.subject_and_file(names, id_, as_)
     mail.archive(agent, filename)
-    say({"archived": filename}, "archived")
+    emit({"archived": filename}, "archived")
 
 
 @click.command()
@@ -227,7 +227,7 @@ def archive(mail: Mail, say: Any, names: tuple[str, ...], id_: str | None, as_: 
 @options.prints
 @options.takes_catalog
 def thread(
-    mail: Mail, say: Any, names: tuple[str, ...], id_: str | None, as_: str | None, tree: bool
+    mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None, tree: bool
 ) -> None:
     """Show the conversation that a message belongs to.
 
@@ -241,6 +241,6 @@ def thread(
 
     found = mail.thread(*options.subject_and_file(names, id_, as_))
     posts = found.tree if tree else found.posts
-    say(views.thread_rows(posts), views.thread(posts, indent=tree))
+    emit(views.thread_rows(posts), views.thread(posts, indent=tree))
     for problem in found.unreadable:
         click.echo(f"could not read {problem}", err=True)

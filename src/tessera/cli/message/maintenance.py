@@ -20,7 +20,7 @@ bus_address = click.argument("bus_address", metavar="HOST.ADDRESS")
 @options.about
 @options.prints
 @options.takes_catalog
-def verify(mail: Mail, say: Any, address: str | None, id_: str | None) -> None:
+def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     """Verify the sent ledger of one agent or all agents.
 
     Exits 1 if a ledger is damaged.
@@ -43,7 +43,7 @@ def verify(mail: Mail, say: Any, address: str | None, id_: str | None) -> None:
     with click.progressbar(mail.verify(chosen), total, "verifying", file=sys.stderr, hidden=quiet) as reports:
         found = list(reports)
     report = Report(not faults and all(entry.ok for entry in found), found, faults)
-    say(report, views.report(report))
+    emit(report, views.report(report))
     if not report.ok:
         raise click.exceptions.Exit(1)
 
@@ -53,7 +53,7 @@ def verify(mail: Mail, say: Any, address: str | None, id_: str | None) -> None:
 @options.acting
 @options.prints
 @options.takes_catalog
-def abandon(mail: Mail, say: Any, as_: str | None, yes: bool) -> None:
+def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
     """Abandon an interrupted send whose recipient is gone.
 
     This unblocks the sender's later messages. The abandoned message is kept in the sender's
@@ -70,13 +70,13 @@ def abandon(mail: Mail, say: Any, as_: str | None, yes: bool) -> None:
         click.echo(views.lost(mail.stuck(sender)), err=True)
         click.confirm("Abandon this message?", abort=True, err=True)
     lost = mail.abandon(sender)
-    say(lost, f"abandoned: {views.lost(lost)}")
+    emit(lost, f"abandoned: {views.lost(lost)}")
 
 
 @click.command()
 @options.prints
 @options.takes_catalog
-def migrate_ids(mail: Mail, say: Any) -> None:
+def migrate_ids(mail: Mail, emit: Any) -> None:
     """Assign a permanent id to each agent that lacks one.
 
     The id is HOST.IDENTITY. A retired agent that shares that name with an active agent gets a new UUIDv7
@@ -90,7 +90,7 @@ def migrate_ids(mail: Mail, say: Any) -> None:
 
     changed = [entry.agent for entry in mail.migrate_ids()]
     lines = [views.agent_line(agent) for agent in changed]
-    say(changed, "\n".join([*lines, f"# {len(changed)} agent(s) changed"]))
+    emit(changed, "\n".join([*lines, f"# {len(changed)} agent(s) changed"]))
 
 
 @click.group()
@@ -109,7 +109,7 @@ def agents() -> None:
 @click.option("--id", "id", metavar="ID", help="Permanent id. Default: a new UUIDv7.")
 @options.prints
 @options.takes_catalog
-def add(mail: Mail, say: Any, bus_address: str, name: str | None, id: str | None) -> None:
+def add(mail: Mail, emit: Any, bus_address: str, name: str | None, id: str | None) -> None:
     """Add an agent at an unused address and create its mailboxes.
 
     \b
@@ -117,13 +117,13 @@ def add(mail: Mail, say: Any, bus_address: str, name: str | None, id: str | None
       tessera message agents add dev3.builder --name 'The builder'
     """
     agent = mail.add_agent(bus_address, name=name, id=id).agent
-    say(agent, agent.known_id)
+    emit(agent, agent.known_id)
 
 
 @agents.command("list")
 @options.prints
 @options.takes_catalog
-def list_(mail: Mail, say: Any) -> None:
+def list_(mail: Mail, emit: Any) -> None:
     """List all agents.
 
     Exits 1 if an `agent.json` file cannot be read.
@@ -137,7 +137,7 @@ def list_(mail: Mail, say: Any) -> None:
     book = mail.agents()
     found = [entry.agent for entry in book.subjects]
     text = "\n".join(views.agent_line(agent) for agent in found)
-    say({"agents": found, "faults": book.faults}, text or "No agents yet.")
+    emit({"agents": found, "faults": book.faults}, text or "No agents yet.")
     for fault in book.faults:
         click.echo(f"error: {fault}", err=True)
     if book.faults:
@@ -150,7 +150,7 @@ def list_(mail: Mail, say: Any) -> None:
 @options.acting
 @options.prints
 @options.takes_catalog
-def show(mail: Mail, say: Any, address: str | None, id_: str | None, as_: str | None) -> None:
+def show(mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str | None) -> None:
     """Show an agent's id, address and directory.
 
     \b
@@ -160,7 +160,7 @@ def show(mail: Mail, say: Any, address: str | None, id_: str | None, as_: str | 
     from tessera.cli.message import views
 
     entry = mail.find(options.subject(address, id_, as_))
-    say(entry.agent, views.agent_details(entry))
+    emit(entry.agent, views.agent_details(entry))
 
 
 @agents.command()
@@ -168,7 +168,7 @@ def show(mail: Mail, say: Any, address: str | None, id_: str | None, as_: str | 
 @bus_address
 @options.prints
 @options.takes_catalog
-def move(mail: Mail, say: Any, address: str, bus_address: str) -> None:
+def move(mail: Mail, emit: Any, address: str, bus_address: str) -> None:
     """Change an agent's address within its host.
 
     The agent keeps its id, mail and history.
@@ -180,7 +180,7 @@ def move(mail: Mail, say: Any, address: str, bus_address: str) -> None:
     from tessera.cli.message import views
 
     agent = mail.move_agent(address, bus_address).agent
-    say(agent, views.agent_line(agent))
+    emit(agent, views.agent_line(agent))
 
 
 @agents.command()
@@ -188,7 +188,7 @@ def move(mail: Mail, say: Any, address: str, bus_address: str) -> None:
 @options.about
 @options.prints
 @options.takes_catalog
-def retire(mail: Mail, say: Any, address: str | None, id_: str | None) -> None:
+def retire(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     """Retire an agent and free its address.
 
     The agent keeps its id, mail and history.
@@ -202,4 +202,4 @@ def retire(mail: Mail, say: Any, address: str | None, id_: str | None) -> None:
     if (address is None) == (id_ is None):
         raise click.UsageError("pass exactly one of ADDRESS and --id", click.get_current_context())
     agent = mail.retire_agent(address if address is not None else options.agent_id(str(id_))).agent
-    say(agent, views.agent_line(agent))
+    emit(agent, views.agent_line(agent))

@@ -74,7 +74,7 @@ def prints(command: Body) -> Body:
     @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
     @functools.wraps(command)
     def wrapped(*args: Any, as_json: bool, **options: Any) -> None:
-        command(*args, say=_say_json if as_json else _say_text, **options)
+        command(*args, emit=_say_json if as_json else _say_text, **options)
 
     return wrapped
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.core.limits import SECOND_US
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
@@ -59,7 +59,7 @@ def shown(rules: Rules) -> RulesShown:
     )
 
 
-def alerts(response: models.Alerts) -> Shown:
+def alerts(response: models.Alerts) -> Renderable:
     """Show a table of open alerts."""
     rows = (
         (
@@ -75,7 +75,7 @@ def alerts(response: models.Alerts) -> Shown:
     return text_layout.table("alert, since, title, messages", rows, none="No alerts.")
 
 
-def alert(response: models.Alert) -> Shown:
+def alert(response: models.Alert) -> Renderable:
     """Show the details of one alert."""
     facts = {
         "text": response.text,
@@ -85,7 +85,7 @@ def alert(response: models.Alert) -> Shown:
     return text_layout.Facts(response.title, facts, "")
 
 
-def rules(response: RulesShown) -> Shown:
+def rules(response: RulesShown) -> Renderable:
     """Show a table of rules and a table of channels."""
     from tessera.alerts.rules_file import NEVER
 
@@ -115,13 +115,13 @@ def duration(seconds: float) -> str:
     return text or "0s"
 
 
-def trials(response: Trials) -> Shown:
+def trials(response: Trials) -> Renderable:
     """Show a table of test message results."""
     rows = ((trial.channel, trial.to, trial.says or "delivered") for trial in response.trials)
     return text_layout.table("channel, destination, test message", rows, none="")
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.Alert: alert,
     models.Alerts: alerts,
     RulesShown: rules,

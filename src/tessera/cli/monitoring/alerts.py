@@ -45,7 +45,7 @@ def alerts() -> None:
 @options.paged("alert", "ID")
 @options.prints
 @options.takes_store
-def list_(store: Tessera, say: Any, **page: Any) -> None:
+def list_(store: Tessera, emit: Any, **page: Any) -> None:
     """List open alerts, oldest first.
 
     \b
@@ -53,7 +53,7 @@ def list_(store: Tessera, say: Any, **page: Any) -> None:
       tessera alerts list
     """
     response = store.alerts(**page)
-    say(response)
+    emit(response)
     if not response.is_watched:
         click.echo("No service is sending alerts. Start one with `tessera serve --alerts FILE`.", err=True)
 
@@ -62,20 +62,20 @@ def list_(store: Tessera, say: Any, **page: Any) -> None:
 @click.argument("alert_id", metavar="ID")
 @options.prints
 @options.takes_store
-def dismiss(store: Tessera, say: Any, alert_id: str) -> None:
+def dismiss(store: Tessera, emit: Any, alert_id: str) -> None:
     """Close an alert without changing its tasks or queue.
 
     \b
     Example:
       tessera alerts dismiss al_0198c2
     """
-    say(store.dismiss_alert(alert_id))
+    emit(store.dismiss_alert(alert_id))
 
 
 @alerts.command()
 @takes_file
 @options.prints
-def rules(say: Any, file: str) -> None:
+def rules(emit: Any, file: str) -> None:
     """Validate a rules file and show its rules and channels.
 
     \b
@@ -85,14 +85,14 @@ def rules(say: Any, file: str) -> None:
     from tessera.alerts.rules_file import read_rules
     from tessera.cli.monitoring.alert_views import shown
 
-    say(shown(read_rules(file)))
+    emit(shown(read_rules(file)))
 
 
 @alerts.command()
 @click.argument("channels", metavar="[CHANNEL]...", nargs=-1)
 @takes_file
 @options.prints
-def test(say: Any, file: str, channels: tuple[str, ...]) -> None:
+def test(emit: Any, file: str, channels: tuple[str, ...]) -> None:
     """Send a test message to alert channels.
 
     Without CHANNEL, tests every channel in the rules file. Exits 1 if any delivery fails.
@@ -110,6 +110,6 @@ def test(say: Any, file: str, channels: tuple[str, ...]) -> None:
         known = ", ".join(rules.channels)
         raise click.UsageError(f"channel {unknown[0]} is not defined in {file} (available: {known})")
     response = Trials(trials(rules, channels or tuple(rules.channels)))
-    say(response)
+    emit(response)
     if not all(trial.arrived for trial in response.trials):
         raise click.exceptions.Exit(1)

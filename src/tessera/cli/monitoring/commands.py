@@ -22,7 +22,7 @@ POLL_SECONDS: Final = 0.2  # between polls of `events --follow`
 )
 @options.prints
 @options.takes_store
-def counts(store: Tessera, say: Any, recount: bool) -> None:
+def counts(store: Tessera, emit: Any, recount: bool) -> None:
     """Count each queue's tasks by state.
 
     \b
@@ -30,7 +30,7 @@ def counts(store: Tessera, say: Any, recount: bool) -> None:
       tessera counts --recount
     """
     result = store.counts(recount)
-    say(result)
+    emit(result)
     if not options.wants_json():
         _mention_delayed(store)
     if recount and result.agree is not True:
@@ -48,7 +48,7 @@ def _mention_delayed(store: Tessera) -> None:
 @click.command()
 @options.prints
 @options.takes_store
-def health(store: Tessera, say: Any) -> None:
+def health(store: Tessera, emit: Any) -> None:
     """Check the database and show overdue work.
 
     Exits 1 if the database is unhealthy.
@@ -58,7 +58,7 @@ def health(store: Tessera, say: Any) -> None:
       tessera health --json
     """
     result = store.health()
-    say(result)
+    emit(result)
     if not result.db_ok:
         raise click.exceptions.Exit(1)
 
@@ -68,7 +68,7 @@ def health(store: Tessera, say: Any) -> None:
 @click.option("--follow", "-f", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @options.prints
 @options.takes_store
-def events(store: Tessera, say: Any, after: int, limit: int, follow: bool) -> None:
+def events(store: Tessera, emit: Any, after: int, limit: int, follow: bool) -> None:
     """Print a page of the event log, or follow it with one line per event.
 
     \b
@@ -78,16 +78,16 @@ def events(store: Tessera, say: Any, after: int, limit: int, follow: bool) -> No
     from tessera import models
 
     if not follow:
-        say(models.Events(store.events(after, limit)))
+        emit(models.Events(store.events(after, limit)))
         return
     try:
-        _follow(store, say, after, limit)
+        _follow(store, emit, after, limit)
     except KeyboardInterrupt:
         return
 
 
-def _follow(store: Tessera, say: Any, after: int, limit: int) -> None:
-    from tessera.cli.common.wait_until import ask_until
+def _follow(store: Tessera, emit: Any, after: int, limit: int) -> None:
+    from tessera.cli.common.wait_until import poll_until
 
     last = after
 
@@ -95,17 +95,17 @@ def _follow(store: Tessera, say: Any, after: int, limit: int) -> None:
         nonlocal last
         batch = store.events(last, limit)
         for event in batch:
-            say(event)
+            emit(event)
             last = event.seq
         return batch
 
-    ask_until(page, lambda batch: 0 if batch else POLL_SECONDS, within=None)
+    poll_until(page, lambda batch: 0 if batch else POLL_SECONDS, within=None)
 
 
 @click.command()
 @options.prints
 @options.takes_store
-def reap(store: Tessera, say: Any) -> None:
+def reap(store: Tessera, emit: Any) -> None:
     """Process overdue work now: expired leases, due retries and parks that have timed out.
 
     \b
@@ -114,13 +114,13 @@ def reap(store: Tessera, say: Any) -> None:
     """
     from tessera import models
 
-    say(models.Reaped(store.reap()))
+    emit(models.Reaped(store.reap()))
 
 
 @click.command()
 @options.prints
 @options.takes_store
-def workers(store: Tessera, say: Any) -> None:
+def workers(store: Tessera, emit: Any) -> None:
     """Show which worker holds which task, and whose lease expired in the last hour.
 
     \b
@@ -129,7 +129,7 @@ def workers(store: Tessera, say: Any) -> None:
     """
     from tessera import models
 
-    say(models.Workers(workers=store.workers(), whole=True, next=None))
+    emit(models.Workers(workers=store.workers(), whole=True, next=None))
 
 
 @click.command()
@@ -140,7 +140,7 @@ def workers(store: Tessera, say: Any) -> None:
 @options.prints
 @options.takes_store
 def costs(
-    store: Tessera, say: Any, queue: str | None, day: str | None, since: str | None, until: str | None
+    store: Tessera, emit: Any, queue: str | None, day: str | None, since: str | None, until: str | None
 ) -> None:
     """Show the cost of LLM calls by queue, worker, model and day.
 
@@ -156,7 +156,7 @@ def costs(
         raise click.UsageError("--day cannot be combined with --since or --until")
     if day := day or (since if since == until else None):
         since, until = _local_day(day)
-    say(store.costs(queue, since, until))
+    emit(store.costs(queue, since, until))
 
 
 def _local_day(time: str) -> tuple[str, str]:

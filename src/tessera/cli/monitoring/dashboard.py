@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct, structs
 
-from tessera.cli.common.text_layout import STYLES, Group, Shown, Table, Text, duration
+from tessera.cli.common.text_layout import STYLES, Group, Renderable, Table, Text, duration
 from tessera.cli.handover.views import answer_command
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
@@ -73,7 +73,7 @@ class Section(Struct, frozen=True):
     rows: Sequence[Row]
     empty: str  # shown if there are no rows
 
-    def table(self, limit: int | None = None) -> Shown:
+    def table(self, limit: int | None = None) -> Renderable:
         """Return the section as a plain table that includes task ids."""
         rows = [(*row.cells, row.task_id) for row in self.rows[:limit]]
         columns = (*self.columns, "task" if any(row.task_id for row in self.rows) else "")
@@ -94,7 +94,7 @@ class Dashboard(Struct, frozen=True):
         """All rows, from top to bottom."""
         return [row for section in self.sections for row in section.rows]
 
-    def plain(self) -> Shown:
+    def plain(self) -> Renderable:
         """Return the dashboard as plain tables, for a pipe."""
         return Group(Text(self.headline), *(section.table() for section in self.sections))
 
@@ -279,9 +279,9 @@ def _dollars(amount: float | None) -> str:
     return f"{amount:.2f}" if amount else ""
 
 
-def _status(dashboard: Dashboard) -> Shown:
+def _status(dashboard: Dashboard) -> Renderable:
     """Lay out `tessera status`. Each type of problem is limited separately, so that none hides another."""
-    parts: list[Shown] = [Text(dashboard.headline), Text(), Text("Needs attention", "bold")]
+    parts: list[Renderable] = [Text(dashboard.headline), Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()
     for problem in dashboard.status.attention:
         seen[problem.type] += 1
@@ -298,4 +298,4 @@ def _status(dashboard: Dashboard) -> Shown:
     return Group(*parts)
 
 
-VIEWS: Final[dict[type, Callable[[Any], Shown]]] = {Dashboard: _status}
+VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {Dashboard: _status}

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 @click.command()
 @options.prints
 @options.takes_store
-def status(store: Tessera, say: Any) -> None:
+def status(store: Tessera, emit: Any) -> None:
     """Show what needs attention and what is running.
 
     Lists open questions, failures, and stalled or paused queues, each with the command that deals with it.
@@ -31,4 +31,4 @@ def status(store: Tessera, say: Any) -> None:
     from tessera.swarm.open_session import root_of
 
     dashboard = read_dashboard(store, root_of(Path.cwd()))
-    say(dashboard, wire=dashboard.status)
+    emit(dashboard, wire=dashboard.status)

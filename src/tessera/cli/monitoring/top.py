@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@options.looks_at_store
+@options.polls_store
 def top(store: Tessera) -> None:
     """Watch workers, queues and failures live.
 

@@ -14,15 +14,15 @@ import click
 from rich.console import Console, ConsoleDimensions
 from rich.text import Text
 
-from tessera.cli.common import show_answer, text_layout
-from tessera.cli.common.text_layout import Group, Shown
+from tessera.cli.common import render, text_layout
+from tessera.cli.common.text_layout import Group, Renderable
 from tessera.cli.monitoring.dashboard import Dashboard, Row, read_dashboard
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window, body
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import TesseraError
 from tessera.core.exact_json import document
 from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.runtime import real_runtime
 from tessera.core.safe_text import shortened, visible
 from tessera.library import Tessera
 from tessera.swarm import agent_limits
@@ -51,7 +51,7 @@ class LiveView:
         self._index = 0
         self._row = first.rows[0] if first.rows else _NO_ROW
         self._user_selected = False  # whether the user moved the selection since the last answer
-        self._details: Shown | None = None
+        self._details: Renderable | None = None
         self._message = self._connection_error = ""
 
     def run(self) -> None:
@@ -165,7 +165,7 @@ class LiveView:
         jobs = self._store.jobs(task_id)
         if jobs.jobs:
             parts.append(jobs)
-        self._details = Group(*map(show_answer.view, parts))
+        self._details = Group(*map(render.view, parts))
 
     def _requeue(self) -> None:
         row, task_ids = self._row, [self._row.task_id]
@@ -196,7 +196,7 @@ class LiveView:
 
         question_id = self._row.question_id
         question = self._store.question(question_id)
-        text_layout.write(show_answer.view(question))
+        text_layout.write(render.view(question))
         is_boolean = (
             isinstance(question.answer_schema, dict) and question.answer_schema.get("type") == "boolean"
         )

@@ -9,17 +9,17 @@ import msgspec
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.core.safe_text import visible
 
 STATES: Final = ", ".join(models.QueueCounts.__struct_fields__)
 
 
-def _reaped(answer: models.Reaped) -> Shown:
+def _reaped(answer: models.Reaped) -> Renderable:
     return Text(f"{answer.reaped} processed.")
 
 
-def _counts(answer: models.Counts) -> Shown:
+def _counts(answer: models.Counts) -> Renderable:
     recount = answer.recount if isinstance(answer.recount, dict) else {}
     rows: list[tuple[object, ...]] = []
     for name in sorted({*answer.queues, *recount}):
@@ -33,7 +33,7 @@ def _counts(answer: models.Counts) -> Shown:
     return Group(table, _verdict(answer.agree, "The recount agrees.", "The recount DISAGREES."))
 
 
-def _health(answer: models.Health) -> Shown:
+def _health(answer: models.Health) -> Renderable:
     rows = (
         (
             name,
@@ -55,7 +55,7 @@ def _health(answer: models.Health) -> Shown:
     return Group(verdict, facts, table)
 
 
-def _events(answer: models.Events) -> Shown:
+def _events(answer: models.Events) -> Renderable:
     rows = (
         (
             event.seq,
@@ -74,7 +74,7 @@ def _events(answer: models.Events) -> Shown:
     return text_layout.table(columns, rows, none="No new events.")
 
 
-def _event(answer: models.Event) -> Shown:
+def _event(answer: models.Event) -> Renderable:
     token = "" if answer.fencing_token is None else f"token {answer.fencing_token}"
     words = (
         answer.seq,
@@ -94,7 +94,7 @@ def _verdict(good: bool, yes: str, no: str) -> Text:
     return Text(yes, "green") if good else Text(no, "bold red")
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.Reaped: _reaped,
     models.Counts: _counts,
     models.Health: _health,

@@ -50,7 +50,7 @@ def queues() -> None:
 @click.option("--paused/--no-paused", default=None, help="Pause or resume the queue.")
 @options.prints
 @options.makes_store
-def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
+def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
     """Create a queue or change its settings.
 
     An existing queue keeps the settings that you omit.
@@ -59,42 +59,42 @@ def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
     Example:
       tessera queues define builds --heartbeat-seconds 30 --max-attempts 5
     """
-    say(store.define_queue(name, **options.given(**given)))
+    emit(store.define_queue(name, **options.given(**given)))
 
 
 @queues.command("list")
 @options.paged("queue", "NAME")
 @options.prints
 @options.takes_store
-def list_(store: Tessera, say: Any, **page: Any) -> None:
+def list_(store: Tessera, emit: Any, **page: Any) -> None:
     """List queues and their settings.
 
     \b
     Example:
       tessera queues list
     """
-    say(store.queues_page(**page))
+    emit(store.queues_page(**page))
 
 
 @queues.command()
 @click.argument("name", shell_complete=options.complete_queues)
 @options.prints
 @options.takes_store
-def backlog(store: Tessera, say: Any, name: str) -> None:
+def backlog(store: Tessera, emit: Any, name: str) -> None:
     """Count a queue's unfinished tasks.
 
     \b
     Example:
       tessera queues backlog builds
     """
-    say(store.backlog(name))
+    emit(store.backlog(name))
 
 
 @queues.command()
 @click.argument("name", shell_complete=options.complete_queues)
 @options.prints
 @options.takes_store
-def pause(store: Tessera, say: Any, name: str) -> None:
+def pause(store: Tessera, emit: Any, name: str) -> None:
     """Pause a queue, so that no new tasks start.
 
     Running tasks continue, and you can still enqueue tasks. Undo with `tessera unpause`.
@@ -104,7 +104,7 @@ def pause(store: Tessera, say: Any, name: str) -> None:
       tessera pause builds
       tessera queues pause builds
     """
-    say(store.pause_queue(name))
+    emit(store.pause_queue(name))
     options.hint(f"Running tasks continue. Resume the queue: tessera unpause {name}")
 
 
@@ -112,7 +112,7 @@ def pause(store: Tessera, say: Any, name: str) -> None:
 @click.argument("name", shell_complete=options.complete_queues)
 @options.prints
 @options.takes_store
-def resume(store: Tessera, say: Any, name: str) -> None:
+def resume(store: Tessera, emit: Any, name: str) -> None:
     """Resume a paused queue.
 
     \b
@@ -120,4 +120,4 @@ def resume(store: Tessera, say: Any, name: str) -> None:
       tessera unpause builds
       tessera queues resume builds
     """
-    say(store.resume_queue(name))
+    emit(store.resume_queue(name))

@@ -48,7 +48,7 @@ def limits() -> None:
 )
 @options.prints
 @options.takes_store
-def define(store: Tessera, say: Any, queue: str, **limit: Any) -> None:
+def define(store: Tessera, emit: Any, queue: str, **limit: Any) -> None:
     """Limit a queue, a kind of task or a resource.
 
     Each call replaces both limits, so a limit that you omit is removed.
@@ -61,7 +61,7 @@ def define(store: Tessera, say: Any, queue: str, **limit: Any) -> None:
       tessera limits define builds --kind deploy --at-once 1
       tessera limits define builds --resource 'account:*' --per-minute 30
     """
-    say(store.define_limit(queue, **limit))
+    emit(store.define_limit(queue, **limit))
 
 
 @limits.command()
@@ -69,7 +69,7 @@ def define(store: Tessera, say: Any, queue: str, **limit: Any) -> None:
 @options.paged("resource", "NAME")
 @options.prints
 @options.takes_store
-def show(store: Tessera, say: Any, queue: str, **page: Any) -> None:
+def show(store: Tessera, emit: Any, queue: str, **page: Any) -> None:
     """Show a queue's limits and their current usage.
 
     Also shows how many ready tasks the limits are holding back.
@@ -78,7 +78,7 @@ def show(store: Tessera, say: Any, queue: str, **page: Any) -> None:
     Example:
       tessera limits show builds
     """
-    say(store.limits(queue, **page))
+    emit(store.limits(queue, **page))
 
 
 @limits.command()
@@ -89,7 +89,7 @@ def show(store: Tessera, say: Any, queue: str, **page: Any) -> None:
 @click.option("--reason", metavar="TEXT", help="The reason, shown by `limits show`.")
 @options.prints
 @options.takes_store
-def pause(store: Tessera, say: Any, queue: str, seconds: float, **fields: Any) -> None:
+def pause(store: Tessera, emit: Any, queue: str, seconds: float, **fields: Any) -> None:
     """Stop tasks from starting for a while.
 
     Use this when a provider responds with "too many requests". A DURATION of 0 ends the pause.
@@ -99,4 +99,4 @@ def pause(store: Tessera, say: Any, queue: str, seconds: float, **fields: Any) -
       tessera limits pause builds 90s --resource account:acme
       tessera limits pause builds 0 --resource account:acme
     """
-    say(store.pause_starts(queue, seconds, **fields))
+    emit(store.pause_starts(queue, seconds, **fields))

@@ -7,16 +7,16 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Shown
+from tessera.cli.common.text_layout import Renderable
 from tessera.schedules.slots import described
 
 
-def schedule(answer: models.Schedule) -> Shown:
+def schedule(answer: models.Schedule) -> Renderable:
     """Render one schedule as a table."""
     return schedules(models.Schedules([answer], next=None))
 
 
-def schedules(answer: models.Schedules) -> Shown:
+def schedules(answer: models.Schedules) -> Renderable:
     """Render a row for each schedule."""
     rows = (
         (
@@ -42,7 +42,7 @@ def _next(entry: models.Schedule) -> str:
     return "never" if entry.next_at is None else text_layout.moment(entry.next_at)
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.Schedule: schedule,
     models.Schedules: schedules,
 }

@@ -84,7 +84,7 @@ def schedules() -> None:
 )
 @options.prints
 @options.makes_store
-def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
+def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
     """Create a schedule or change its settings.
 
     An existing schedule keeps the settings that you omit. Tasks are created only while `tessera serve` or
@@ -102,7 +102,7 @@ def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
     if task:
         given["task"] = task
     defined = store.define_schedule(name, **given)
-    say(defined)
+    emit(defined)
     if defined.every_seconds is not None and "timezone" in given:
         click.echo(
             "warning: --every uses UTC, not --timezone. For a time of day in that zone, use --cron.", err=True
@@ -129,49 +129,49 @@ def _is_reaped(store: Tessera) -> bool:
 @options.paged("schedule", "NAME")
 @options.prints
 @options.takes_store
-def list_(store: Tessera, say: Any, **page: Any) -> None:
+def list_(store: Tessera, emit: Any, **page: Any) -> None:
     """List schedules with their next run and latest task.
 
     \b
     Example:
       tessera schedules list
     """
-    say(store.schedules_page(**page))
+    emit(store.schedules_page(**page))
 
 
 @schedules.command()
 @click.argument("name")
 @options.prints
 @options.takes_store
-def pause(store: Tessera, say: Any, name: str) -> None:
+def pause(store: Tessera, emit: Any, name: str) -> None:
     """Stop creating tasks until the schedule is resumed.
 
     \b
     Example:
       tessera schedules pause nightly
     """
-    say(store.pause_schedule(name))
+    emit(store.pause_schedule(name))
 
 
 @schedules.command()
 @click.argument("name")
 @options.prints
 @options.takes_store
-def resume(store: Tessera, say: Any, name: str) -> None:
+def resume(store: Tessera, emit: Any, name: str) -> None:
     """Resume a schedule from its next run.
 
     \b
     Example:
       tessera schedules resume nightly
     """
-    say(store.resume_schedule(name))
+    emit(store.resume_schedule(name))
 
 
 @schedules.command()
 @click.argument("name")
 @options.prints
 @options.takes_store
-def run(store: Tessera, say: Any, name: str) -> None:
+def run(store: Tessera, emit: Any, name: str) -> None:
     """Create a task now and print its id.
 
     The regular runs are not affected. With `--overlap skip`, if the previous task is unfinished, no task is
@@ -183,18 +183,18 @@ def run(store: Tessera, say: Any, name: str) -> None:
     """
     from tessera import models
 
-    say(models.Enqueued(store.run_schedule(name)))
+    emit(models.Enqueued(store.run_schedule(name)))
 
 
 @schedules.command()
 @click.argument("name")
 @options.prints
 @options.takes_store
-def remove(store: Tessera, say: Any, name: str) -> None:
+def remove(store: Tessera, emit: Any, name: str) -> None:
     """Remove a schedule and keep its existing tasks.
 
     \b
     Example:
       tessera schedules remove nightly
     """
-    say(store.remove_schedule(name))
+    emit(store.remove_schedule(name))

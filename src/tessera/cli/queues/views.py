@@ -7,19 +7,19 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Shown
+from tessera.cli.common.text_layout import Renderable
 
 
-def _queue(answer: models.QueueConfig) -> Shown:
+def _queue(answer: models.QueueConfig) -> Renderable:
     return _queues(models.Queues([answer], next=None))
 
 
-def _backlog(answer: models.Backlog) -> Shown:
+def _backlog(answer: models.Backlog) -> Renderable:
     row = (answer.queue, answer.ready, answer.leased, answer.waiting, answer.parked, answer.held_back)
     return text_layout.table("queue, ready, leased, waiting, parked, held back", [row], none="")
 
 
-def _queues(answer: models.Queues) -> Shown:
+def _queues(answer: models.Queues) -> Renderable:
     rows = (
         (
             queue.name,
@@ -37,7 +37,7 @@ def _queues(answer: models.Queues) -> Shown:
     return text_layout.table(columns, rows, none="No queues yet. Create one: tessera queues define NAME")
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.QueueConfig: _queue,
     models.Backlog: _backlog,
     models.Queues: _queues,

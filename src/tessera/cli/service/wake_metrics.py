@@ -8,7 +8,7 @@ from typing import Any
 
 from tessera.service.metrics import Gauge
 from tessera.wake import Client, WakeError
-from tessera.wake.folders import socket_path
+from tessera.wake.paths import socket_path
 
 TIMEOUT_SECONDS = 0.5  # a hung wake service delays each scrape by this long
 

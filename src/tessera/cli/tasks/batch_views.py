@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Shown, Text
+from tessera.cli.common.text_layout import Renderable, Text
 from tessera.core.errors import TesseraError
 
 REFUSED: Final = "refused"
@@ -22,12 +22,12 @@ class SubmittedBatch(Struct, frozen=True):
     results: list[models.Receipt | TesseraError]
 
 
-def enqueued(answer: models.EnqueuedBatch) -> Shown:
+def enqueued(answer: models.EnqueuedBatch) -> Renderable:
     """Render one id per line, for use in shell loops."""
     return Text("\n".join(answer.task_ids))
 
 
-def leases(answer: models.Leases) -> Shown:
+def leases(answer: models.Leases) -> Renderable:
     """Render a row for each lease, including its fencing token."""
     rows = (
         (
@@ -45,7 +45,7 @@ def leases(answer: models.Leases) -> Shown:
     return text_layout.table("task, token, queue, kind, priority, attempt, expires, brief", rows, none="")
 
 
-def submitted(answer: SubmittedBatch) -> Shown:
+def submitted(answer: SubmittedBatch) -> Renderable:
     """Render a row for each submitted result."""
     pairs = zip(answer.task_ids, answer.results, strict=True)
     rows = ((task_id, *_outcome_cells(result)) for task_id, result in pairs)
@@ -59,7 +59,7 @@ def _outcome_cells(result: models.Receipt | TesseraError) -> tuple[str, str | No
     return f"{outcome}, replayed" if result.replayed else outcome, result.state, result.sha256
 
 
-def job(answer: models.Job) -> Shown:
+def job(answer: models.Job) -> Renderable:
     """Render one job as a table."""
     return jobs(models.Jobs([answer], next=None))
 
@@ -69,7 +69,7 @@ def _dollars(cost: float | None) -> float | None:
     return None if cost is None else round(cost, 6)
 
 
-def jobs(answer: models.Jobs) -> Shown:
+def jobs(answer: models.Jobs) -> Renderable:
     """Render a row for each job."""
     rows = (
         (
@@ -89,7 +89,7 @@ def jobs(answer: models.Jobs) -> Shown:
     )
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     models.EnqueuedBatch: enqueued,
     models.Leases: leases,
     SubmittedBatch: submitted,

@@ -62,7 +62,7 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
 @options.takes_store
 def enqueue_batch(
     store: Tessera,
-    say: Any,
+    emit: Any,
     name: str,
     encoding: str | None,
     mark: tuple[str, int] | None,
@@ -108,7 +108,7 @@ def enqueue_batch(
             click.echo(f"warning: {field} goes into the briefs, which only workers read. {how}", err=True)
         sender = Sender(store)
         if mark is None and len(first) <= TASKS_PER_BATCH_MAX:
-            say(models.EnqueuedBatch(sender.send(encode_all(first))))
+            emit(models.EnqueuedBatch(sender.send(encode_all(first))))
         else:
             _store_many(sender, chain(first, tasks), found, size_of(file), mark)
 
@@ -117,7 +117,7 @@ def _store_many(
     sender: Sender, tasks: Iterator[FileTask], file: TaskFile, size: int | None, mark: tuple[str, int] | None
 ) -> None:
     """Store the tasks in batches with a progress bar, printing each batch's ids once it is stored."""
-    from tessera.core.clock_and_chance import real_runtime
+    from tessera.core.runtime import real_runtime
 
     run, stored = mark or (real_runtime().new_id("t_"), 0)
     if mark is None:
@@ -140,7 +140,7 @@ def _store_many(
 @click.argument("submits", metavar="FILE", type=options.OUTCOMES)
 @options.prints
 @options.takes_store
-def submit_batch(store: Tessera, say: Any, submits: list[Any]) -> None:
+def submit_batch(store: Tessera, emit: Any, submits: list[Any]) -> None:
     """Submit the results of many tasks.
 
     FILE (or @FILE, or - for standard input) contains up to 100 results, as a JSON array or one per line. Each
@@ -163,7 +163,7 @@ def submit_batch(store: Tessera, say: Any, submits: list[Any]) -> None:
         raise InvalidRequest("the file contains no results")
     results = store.submit_batch([_with_key(submit) for submit in submits])
     wire = [result.problem() if isinstance(result, TesseraError) else result for result in results]
-    say(SubmittedBatch([submit["task_id"] for submit in submits], results), wire=models.Submitted(wire))
+    emit(SubmittedBatch([submit["task_id"] for submit in submits], results), wire=models.Submitted(wire))
     codes = [result.code for result in results if isinstance(result, TesseraError)]
     if codes:
         named = ", ".join(sorted(set(codes)))

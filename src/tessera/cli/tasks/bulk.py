@@ -44,7 +44,7 @@ requeue_options = options.combined(
 @requeue_options
 @options.prints
 @options.takes_store
-def requeue_many(store: Tessera, say: Any, downstream: bool, from_scratch: bool, **selection: Any) -> None:
+def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool, **selection: Any) -> None:
     """Run failed tasks again.
 
     Pass task ids or the name of one queue, or use the filters. With none of these, it requeues every dead
@@ -72,7 +72,7 @@ def requeue_many(store: Tessera, say: Any, downstream: bool, from_scratch: bool,
             progress=partial(_report_progress, len(task_ids)),
         )
 
-    _change(store, say, "requeue", requeue, ("dead",), **selection)
+    _change(store, emit, "requeue", requeue, ("dead",), **selection)
 
 
 @click.command("cancel")
@@ -80,7 +80,7 @@ def requeue_many(store: Tessera, say: Any, downstream: bool, from_scratch: bool,
 @click.option("--reason", required=True, metavar="TEXT", help="The reason to record on each task.")
 @options.prints
 @options.takes_store
-def cancel_many(store: Tessera, say: Any, reason: str, **selection: Any) -> None:
+def cancel_many(store: Tessera, emit: Any, reason: str, **selection: Any) -> None:
     """Cancel tasks by id or by filter.
 
     Their unfinished descendants are cancelled too. Without --state, the filters match every unfinished task.
@@ -90,14 +90,14 @@ def cancel_many(store: Tessera, say: Any, reason: str, **selection: Any) -> None
     Example:
       tessera tasks cancel --queue builds --state ready --reason "the branch is gone"
     """
-    _change(store, say, "cancel", partial(store.cancel_tasks, reason=reason), UNFINISHED, **selection)
+    _change(store, emit, "cancel", partial(store.cancel_tasks, reason=reason), UNFINISHED, **selection)
 
 
 @click.command()
 @_selection
 @options.prints
 @options.takes_store
-def dismiss(store: Tessera, say: Any, **selection: Any) -> None:
+def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
     """Mark dead tasks as needing no attention.
 
     They stay dead, but `tessera failures` no longer lists them. In a terminal, it asks for confirmation
@@ -109,7 +109,7 @@ def dismiss(store: Tessera, say: Any, **selection: Any) -> None:
     """
     if selection["state"] not in (None, "dead"):
         raise click.UsageError("only dead tasks can be dismissed")
-    _change(store, say, "dismiss", store.dismiss_tasks, ("dead",), **selection)
+    _change(store, emit, "dismiss", store.dismiss_tasks, ("dead",), **selection)
 
 
 @click.command()
@@ -134,7 +134,7 @@ def dismiss(store: Tessera, say: Any, **selection: Any) -> None:
 )
 @options.prints
 @options.takes_store
-def edit(store: Tessera, say: Any, to_queue: str | None, **selection: Any) -> None:
+def edit(store: Tessera, emit: Any, to_queue: str | None, **selection: Any) -> None:
     """Edit queued tasks by id or by filter.
 
     Without --state, the filters match ready and waiting tasks. In a terminal, it asks for confirmation unless
@@ -151,14 +151,14 @@ def edit(store: Tessera, say: Any, to_queue: str | None, **selection: Any) -> No
         raise click.UsageError(
             "specify what to change: --priority, --to-queue, --delay, --cancel-after, --title or --brief"
         )
-    _change(store, say, "edit", partial(store.edit_tasks, **edits), ("waiting", "ready"), **selection)
+    _change(store, emit, "edit", partial(store.edit_tasks, **edits), ("waiting", "ready"), **selection)
 
 
 @click.command()
 @click.argument("change_id", metavar="CHANGE")
 @options.prints
 @options.takes_store
-def undo(store: Tessera, say: Any, change_id: str) -> None:
+def undo(store: Tessera, emit: Any, change_id: str) -> None:
     """Undo a `tasks requeue`, `cancel`, `dismiss` or `edit`.
 
     Undoing a requeue cancels the new tasks, unless a worker has claimed them. Cancelled tasks are requeued
@@ -168,12 +168,12 @@ def undo(store: Tessera, say: Any, change_id: str) -> None:
     Example:
       tessera tasks undo c_006490a1f3b2c4d0a1b2c3d4
     """
-    _report(say, store.undo_change(change_id))
+    _report(emit, store.undo_change(change_id))
 
 
 def _change(
     store: Tessera,
-    say: Any,
+    emit: Any,
     action: str,
     apply: Callable[..., Any],
     default_states: Sequence[str],
@@ -196,14 +196,14 @@ def _change(
         searches = [{**filters, "state": each} for each in ((state,) if state else default_states)]
         matches = _confirmed_matches(store, searches, action, dry_run=dry_run, yes=yes)
         if not dry_run:
-            _report(say, _apply(action, apply, matches))
+            _report(emit, _apply(action, apply, matches))
     elif filters:
         raise click.UsageError("specify task ids or filters, not both")
     elif result is None:
         _announce(len(task_ids), action)
     else:
         result = _apply(action, apply, _take_prefixes(store, result.passed_over), result)
-        _report(say, result)
+        _report(emit, result)
         if result.passed_over and click.get_current_context().info_name == "retry":
             if may_be_queue and is_unknown(store, task_ids[0]):
                 raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")
@@ -296,9 +296,9 @@ def _report_progress(total: int, handled: int) -> None:
         click.echo(f"{min(handled, total)} of {total}", err=True)
 
 
-def _report(say: Any, result: Any) -> None:
+def _report(emit: Any, result: Any) -> None:
     """Print a result, and its first warnings on standard error."""
-    say(result)
+    emit(result)
     warnings = list((getattr(result, "warnings", None) or {}).values())
     for warning in warnings[:SAMPLE]:
         click.echo(warning, err=True)

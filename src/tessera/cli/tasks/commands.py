@@ -97,7 +97,7 @@ _follow = click.option("--follow", is_flag=True, help="If the task was requeued,
 )
 @options.prints
 @options.takes_store
-def enqueue(store: Tessera, say: Any, **spec: Any) -> None:
+def enqueue(store: Tessera, emit: Any, **spec: Any) -> None:
     """Add a task to a queue and print its id.
 
     KIND is a label of your choice that workers can filter by. BRIEF is the task's input: a JSON object,
@@ -113,7 +113,7 @@ def enqueue(store: Tessera, say: Any, **spec: Any) -> None:
     from tessera.core.canonical_json import strict_json
 
     result = store.door.call("enqueue", strict_json(options.given(**spec)))
-    say(models.Enqueued(result.task_id))
+    emit(models.Enqueued(result.task_id))
     if isinstance(result, models.EnqueuedElsewise):
         click.echo(f"warning: {result.task_id} already exists and keeps its original brief", err=True)
 
@@ -142,7 +142,7 @@ def tasks() -> None:
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
-def list_(store: Tessera, say: Any, **filters: Any) -> None:
+def list_(store: Tessera, emit: Any, **filters: Any) -> None:
     """List tasks, oldest first.
 
     \b
@@ -151,12 +151,12 @@ def list_(store: Tessera, say: Any, **filters: Any) -> None:
     """
     page = store.tasks(**filters)
     if options.wants_json():
-        say(page)
+        emit(page)
         return
     from tessera.cli.tasks.views import TitledTasks
 
     titles = {task.task_id: task.title for task in store.overview(**filters).tasks}
-    say(TitledTasks(page.tasks, page.next, titles))
+    emit(TitledTasks(page.tasks, page.next, titles))
 
 
 @tasks.command()
@@ -164,28 +164,28 @@ def list_(store: Tessera, say: Any, **filters: Any) -> None:
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
-def overview(store: Tessera, say: Any, **filters: Any) -> None:
+def overview(store: Tessera, emit: Any, **filters: Any) -> None:
     """List tasks with their workers and progress.
 
     \b
     Example:
       tessera tasks overview --queue builds --state leased
     """
-    say(store.overview(**filters))
+    emit(store.overview(**filters))
 
 
 @tasks.command()
 @options.task
 @options.prints
 @options.takes_store
-def handover(store: Tessera, say: Any, task_id: str) -> None:
+def handover(store: Tessera, emit: Any, task_id: str) -> None:
     """Show a task's notes, answers and checkpoint.
 
     \b
     Example:
       tessera tasks handover t_0198c2
     """
-    say(store.handover(task_id))
+    emit(store.handover(task_id))
 
 
 @tasks.command("show")
@@ -193,7 +193,7 @@ def handover(store: Tessera, say: Any, task_id: str) -> None:
 @_follow
 @options.prints
 @options.takes_store
-def show_(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
+def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     """Show a task's state, lease, brief and next steps.
 
     \b
@@ -201,7 +201,7 @@ def show_(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
       tessera tasks show t_0198c2
     """
     task = store.task(task_id, follow=follow)
-    say(task)
+    emit(task)
     _mention_successor(store, task)
 
 
@@ -210,7 +210,7 @@ def show_(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
 @_follow
 @options.prints
 @options.takes_store
-def results(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
+def results(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     """List the results of a task's attempts, oldest first.
 
     \b
@@ -219,7 +219,7 @@ def results(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
     """
     from tessera import models
 
-    say(models.Results(store.results(store.task(task_id, follow=True).task_id if follow else task_id)))
+    emit(models.Results(store.results(store.task(task_id, follow=True).task_id if follow else task_id)))
 
 
 @tasks.command()
@@ -230,7 +230,7 @@ def results(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
 @_follow
 @options.prints
 @options.takes_store
-def wait(store: Tessera, say: Any, task_ids: tuple[str, ...], timeout: float | None, follow: bool) -> None:
+def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | None, follow: bool) -> None:
     """Wait until tasks are done, dead or cancelled.
 
     Exits 0 if all are done, and 1 otherwise or on timeout.
@@ -244,7 +244,7 @@ def wait(store: Tessera, say: Any, task_ids: tuple[str, ...], timeout: float | N
     left = _time_left(timeout)
     seen = {task_id: _ended(store, task_id, left, follow) for task_id in task_ids}
     unfinished = sum(task.state not in ENDED_STATES for task in seen.values())
-    say(models.Tasks(list(seen.values()), next=None))
+    emit(models.Tasks(list(seen.values()), next=None))
     for task in seen.values():
         _mention_successor(store, task)
     if unfinished:
@@ -266,7 +266,7 @@ def _mention_successor(store: Tessera, task: models.TaskView) -> None:
 
 def _time_left(timeout: float | None) -> Callable[[], float]:
     """Return a function that reports the seconds left of `timeout`."""
-    from tessera.core.clock_and_chance import real_runtime
+    from tessera.core.runtime import real_runtime
 
     elapsed_us = real_runtime().elapsed_us
     start_us = elapsed_us()
@@ -289,14 +289,14 @@ def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool
 @click.argument("reason")
 @options.prints
 @options.takes_store
-def cancel(store: Tessera, say: Any, task_id: str, reason: str) -> None:
+def cancel(store: Tessera, emit: Any, task_id: str, reason: str) -> None:
     """Cancel a task and its unfinished descendants.
 
     \b
     Example:
       tessera cancel t_0198c2 "no longer needed"
     """
-    say(store.cancel(task_id, reason))
+    emit(store.cancel(task_id, reason))
 
 
 @click.command()
@@ -304,7 +304,7 @@ def cancel(store: Tessera, say: Any, task_id: str, reason: str) -> None:
 @bulk.requeue_options
 @options.prints
 @options.takes_store
-def requeue(store: Tessera, say: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
+def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
     """Run a dead task again, and print its successor's id.
 
     The successor takes the dead task's place: it keeps its dependencies, finished children, resume inputs
@@ -317,7 +317,7 @@ def requeue(store: Tessera, say: Any, task_id: str, downstream: bool, from_scrat
     """
     from tessera import models
 
-    say(models.Enqueued(store.requeue(task_id, downstream=downstream, from_scratch=from_scratch)))
+    emit(models.Enqueued(store.requeue(task_id, downstream=downstream, from_scratch=from_scratch)))
 
 
 for _command in (

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.cli.handover.views import progress_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
@@ -158,13 +158,13 @@ class HistoryReader:
         return cursor
 
 
-def _history(history: TaskHistory) -> Shown:
+def _history(history: TaskHistory) -> Renderable:
     requeued = "requeued, now " * any(entry.task_id != history.task_id for entry in history.entries)
     title = visible(f"{history.title or history.task_id} ({requeued}{history.state}, queue {history.queue})")
     return Group(Text(title, "bold"), *map(_entry, history.entries))
 
 
-def _entry(entry: Entry) -> Shown:
+def _entry(entry: Entry) -> Renderable:
     text = entry.text or ""
     if entry.type == "done":
         text = shortened(text, _OUTPUT_CHARS)
@@ -174,4 +174,4 @@ def _entry(entry: Entry) -> Shown:
     return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))
 
 
-VIEWS: Final[dict[type, Callable[[Any], Shown]]] = {TaskHistory: _history, Entry: _entry}
+VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {TaskHistory: _history, Entry: _entry}

@@ -23,7 +23,7 @@ POLL_SECONDS: Final = 1.0
 )
 @options.prints
 @options.takes_store
-def logs(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
+def logs(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     """Show a task's attempts, errors and result.
 
     Also shows workers, notes, questions and the latest progress, oldest first. The history of a requeued task
@@ -45,13 +45,13 @@ def logs(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
         with suppress(KeyboardInterrupt):
             while True:
                 for entry in history.entries:
-                    say(entry)
+                    emit(entry)
                 if history.state in ENDED_STATES:
                     break
                 store.task(history.task_id, wait_seconds=POLL_SECONDS)
                 history = reader.read()
     else:
-        say(history)
+        emit(history)
     if history.incomplete:
         options.hint(f"Some entries are missing: {history.incomplete}.")
     if history.state == "dead":

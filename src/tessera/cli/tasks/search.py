@@ -45,7 +45,7 @@ filter_options = options.combined(
 @options.takes_store
 def find(
     store: Tessera,
-    say: Any,
+    emit: Any,
     words: tuple[str, ...],
     sort: str,
     count: bool,
@@ -71,16 +71,16 @@ def find(
     filters = options.given(**filters)
     if count:
         number = store.count_tasks(**filters)
-        say(models.TaskCount(count=number, looked=number, next=None))
+        emit(models.TaskCount(count=number, looked=number, next=None))
         return
-    say(full_page(store.find_tasks, limit, after, sort=sort, **filters))
+    emit(full_page(store.find_tasks, limit, after, sort=sort, **filters))
 
 
 @click.command()
 @options.queue_filter
 @options.prints
 @options.takes_store
-def failures(store: Tessera, say: Any, queue: str | None) -> None:
+def failures(store: Tessera, emit: Any, queue: str | None) -> None:
     """Show why tasks failed, grouped by error.
 
     Lists dead tasks (those that used up their attempts) unless they were requeued or dismissed.
@@ -95,7 +95,7 @@ def failures(store: Tessera, say: Any, queue: str | None) -> None:
 
     as_of, groups = store.counts().as_of, store.failures(queue)
     total = sum(group.count for group in groups)
-    say(models.FailureGroups(failures=groups, as_of=as_of, looked=total, next=None))
+    emit(models.FailureGroups(failures=groups, as_of=as_of, looked=total, next=None))
     if groups:
         scope = f" --queue {queue}" if queue else ""
         options.hint(

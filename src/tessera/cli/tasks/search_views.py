@@ -8,13 +8,13 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS
 from tessera.core.safe_text import shortened, visible
-from tessera.triage.causes import telling_line
+from tessera.triage.causes import error_summary
 
 
-def found(answer: models.FoundTasks) -> Shown:
+def found(answer: models.FoundTasks) -> Renderable:
     """Render a row for each task."""
     rows = (
         (
@@ -33,16 +33,18 @@ def found(answer: models.FoundTasks) -> Shown:
 
 
 def _latest(task: models.FoundTask) -> str:
-    text = shortened(task.progress or (telling_line(task.last_error) if task.last_error else ""), ERROR_CHARS)
+    text = shortened(
+        task.progress or (error_summary(task.last_error) if task.last_error else ""), ERROR_CHARS
+    )
     return f"{text} (requeued as {task.requeued_as})".lstrip() if task.requeued_as else text
 
 
-def count(answer: models.TaskCount) -> Shown:
+def count(answer: models.TaskCount) -> Renderable:
     """Render only the number, for use in scripts."""
     return Text(str(answer.count))
 
 
-def failures(answer: models.FailureGroups) -> Shown:
+def failures(answer: models.FailureGroups) -> Renderable:
     """Render a row for each cause."""
     rows = (
         (
@@ -59,28 +61,28 @@ def failures(answer: models.FailureGroups) -> Shown:
     )
 
 
-def requeued(answer: models.Requeued) -> Shown:
+def requeued(answer: models.Requeued) -> Renderable:
     """Render the number of requeued tasks and the undo command."""
     return _changed(answer, f"{len(answer.requeued)} requeued.", bool(answer.requeued))
 
 
-def cancelled(answer: models.CancelledTasks) -> Shown:
+def cancelled(answer: models.CancelledTasks) -> Renderable:
     """Render the number of cancelled tasks and the undo command."""
     descendants = f", plus {text_layout.counted(descendant=answer.descendants)}" if answer.descendants else ""
     return _changed(answer, f"{len(answer.cancelled)} cancelled{descendants}.", bool(answer.cancelled))
 
 
-def dismissed(answer: models.Dismissed) -> Shown:
+def dismissed(answer: models.Dismissed) -> Renderable:
     """Render the number of dismissed tasks and the undo command."""
     return _changed(answer, f"{len(answer.dismissed)} dismissed.", bool(answer.dismissed))
 
 
-def edited(answer: models.Edited) -> Shown:
+def edited(answer: models.Edited) -> Renderable:
     """Render the number of edited tasks and the undo command."""
     return _changed(answer, f"{len(answer.edited)} edited.", bool(answer.edited))
 
 
-def undone(answer: models.Undone) -> Shown:
+def undone(answer: models.Undone) -> Renderable:
     """Summarize what an undo changed."""
     parts = (
         (len(answer.cancelled), "cancelled"),
@@ -92,7 +94,7 @@ def undone(answer: models.Undone) -> Shown:
     return Text("\n".join([f"Undone: {summary}.", *_skipped(answer.passed_over)]))
 
 
-def workers(answer: models.Workers) -> Shown:
+def workers(answer: models.Workers) -> Renderable:
     """Render a row for each leased task, and a line for each worker that stopped responding."""
     held = (
         (
@@ -120,9 +122,9 @@ def workers(answer: models.Workers) -> Shown:
     return Group(table, *silent)
 
 
-def costs(answer: models.Costs) -> Shown:
+def costs(answer: models.Costs) -> Renderable:
     """Render the total, then tables by queue, worker, model and day."""
-    parts: list[Shown] = [
+    parts: list[Renderable] = [
         Text(f"{answer.total_usd:.2f} USD for {answer.looked} model jobs, with {answer.tokens:,} tokens.")
     ]
     if not answer.whole:
@@ -149,7 +151,7 @@ def _changed(
     answer: models.Requeued | models.CancelledTasks | models.Dismissed | models.Edited,
     summary: str,
     undoable: bool,
-) -> Shown:
+) -> Renderable:
     lines = [summary, *_skipped(answer.passed_over)]
     if undoable:
         lines.append(f"Undo: tessera tasks undo {answer.change_id}")
@@ -166,7 +168,7 @@ def _names(queues: dict[str, int]) -> str:
     return ", ".join(first) + (f" and {len(queues) - 3} more" if len(queues) > 3 else "")
 
 
-VIEWS: Final[dict[type, Callable[[Any], Shown]]] = {
+VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {
     models.FoundTasks: found, models.TaskCount: count, models.FailureGroups: failures,
     models.Requeued: requeued, models.CancelledTasks: cancelled, models.Workers: workers,
     models.Costs: costs, models.Dismissed: dismissed, models.Undone: undone,

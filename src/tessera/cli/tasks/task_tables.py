@@ -19,7 +19,7 @@ from tessera.cli.common import csv_cells
 from tessera.core.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.safe_text import shortened
-from tessera.core.typed_times import seconds
+from tessera.core.time_parsing import seconds
 
 SEPARATORS: Final = ",;\t|"
 TITLE_ROWS_MAX: Final = 50  # rows allowed above the header

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text
 from tessera.core.names import LITE
 from tessera.core.safe_text import shortened, visible
 
@@ -23,16 +23,16 @@ class TitledTasks(models.Tasks, frozen=True):
     titles: dict[str, str]
 
 
-def _enqueued(answer: models.Enqueued) -> Shown:
+def _enqueued(answer: models.Enqueued) -> Renderable:
     return Text(answer.task_id)
 
 
-def _children(answer: models.Children) -> Shown:
+def _children(answer: models.Children) -> Renderable:
     return Text("\n".join(answer.children))
 
 
-def _tasks(answer: models.Tasks) -> Shown:
-    from tessera.triage.causes import telling_line  # deferred: `claim` and `submit` also load this module
+def _tasks(answer: models.Tasks) -> Renderable:
+    from tessera.triage.causes import error_summary  # deferred: `claim` and `submit` also load this module
 
     titles = answer.titles if isinstance(answer, TitledTasks) else {}
     rows = (
@@ -48,7 +48,7 @@ def _tasks(answer: models.Tasks) -> Shown:
             task.failures,
             task.worker,
             text_layout.moment(task.updated_at),
-            shortened(telling_line(task.last_error), ERROR_CHARS)
+            shortened(error_summary(task.last_error), ERROR_CHARS)
             if task.last_error and task.state != "done"
             else None,
         )
@@ -65,7 +65,7 @@ def _first_lines(lines: list[str], limit: int) -> str:
     return "\n".join(lines[:limit] + more)
 
 
-def _task(answer: models.TaskView) -> Shown:
+def _task(answer: models.TaskView) -> Renderable:
     facts = {
         "queue": _queue_summary(answer),
         "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),
@@ -119,7 +119,7 @@ def _next_steps(task: models.TaskView) -> list[str]:
     return steps.get(task.state, [])
 
 
-def _lease(answer: models.Lease) -> Shown:
+def _lease(answer: models.Lease) -> Renderable:
     handle = f"{answer.task_id} {answer.fencing_token}"
     facts = {
         "queue": _queue_summary(answer),
@@ -147,15 +147,15 @@ def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
     return facts(lease.handover)
 
 
-def _lease_text(answer: models.LeaseText) -> Shown:
+def _lease_text(answer: models.LeaseText) -> Renderable:
     return Text(visible(answer.text))
 
 
-def _empty(answer: models.Empty) -> Shown:
+def _empty(answer: models.Empty) -> Renderable:
     return Text(f"No task is ready. Try again in {answer.retry_after_seconds} s.")
 
 
-def _receipt(answer: models.Receipt) -> Shown:
+def _receipt(answer: models.Receipt) -> Renderable:
     facts = {
         "outcome": "ok" if answer.ok else "failed",
         "task is now": answer.state,
@@ -170,13 +170,13 @@ def _receipt(answer: models.Receipt) -> Shown:
     return text_layout.Facts(f"Receipt for {answer.task_id}", facts, answer.state)
 
 
-def _results(answer: models.Results) -> Shown:
+def _results(answer: models.Results) -> Renderable:
     if not answer.results:
         return Text("No results yet.")
     return Group(*map(_result, answer.results))
 
 
-def _result(answer: models.Result) -> Shown:
+def _result(answer: models.Result) -> Renderable:
     facts = {
         "by": f"{answer.worker}, token {answer.fencing_token}, {text_layout.moment(answer.submitted_at)}",
         "error": answer.error,
@@ -194,7 +194,7 @@ def _outcomes(outcomes: Iterable[models.Outcome]) -> str:
     return "\n".join(f"{task.task_id} {task.state}: {text_layout.short(task.output)}" for task in outcomes)
 
 
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
     TitledTasks: _tasks,
     models.LeaseText: _lease_text,
     models.Enqueued: _enqueued,

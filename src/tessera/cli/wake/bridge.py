@@ -40,10 +40,10 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
     Example:
       tessera wake bridge --store work.db --rules wakes.toml
     """
-    from tessera.cli.common.wait_until import ask_until
+    from tessera.cli.common.wait_until import poll_until
     from tessera.core.errors import NotFound
     from tessera.wake.event_bridge import Bridge, load_rules
-    from tessera.wake.folders import make_private, state_directory
+    from tessera.wake.paths import make_private, state_directory
 
     def kind_of(task_id: str) -> str | None:
         try:
@@ -63,6 +63,6 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
             pass
         return
     try:
-        ask_until(event_bridge.step, lambda read: 0.0 if read else POLL_SECONDS, within=None)
+        poll_until(event_bridge.step, lambda read: 0.0 if read else POLL_SECONDS, within=None)
     except KeyboardInterrupt:
         return

@@ -39,7 +39,7 @@ def prints(body: Body) -> Body:
     @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
     @functools.wraps(body)
     def command(*args: Any, as_json: bool, **options: Any) -> None:
-        body(*args, say=_say_json if as_json else _say, **options)
+        body(*args, emit=_say_json if as_json else _say, **options)
 
     return command
 

@@ -128,7 +128,7 @@ def _current_repo() -> str:
 @click.option("--owner", type=int, metavar="PID", help="End the endpoint when this process exits.")
 @common.prints
 @common.takes_socket
-def attach(client: Client, say: Any, **options: Any) -> None:
+def attach(client: Client, emit: Any, **options: Any) -> None:
     """Register a tmux pane, file or command as an endpoint.
 
     \b
@@ -146,7 +146,7 @@ def attach(client: Client, say: Any, **options: Any) -> None:
             raise click.UsageError(f"process {options['owner']} does not exist")
         owner = {"pid": options["owner"], "start": start}
     response = client.call("register", **_registration(options, name), kind=kind, target=target, owner=owner)
-    say(response, response["endpoint_id"])
+    emit(response, response["endpoint_id"])
 
 
 def _target(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
@@ -182,7 +182,7 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
 @click.option("--reason", metavar="TEXT", help="Reason to record in the log.")
 @common.prints
 @common.takes_socket
-def detach(client: Client, say: Any, endpoint_id: str, reason: str | None) -> None:
+def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> None:
     """Detach an endpoint, keeping its undelivered wakes.
 
     To move a wake to another endpoint, send it again with the same key or use `tessera wake retry`.
@@ -192,7 +192,7 @@ def detach(client: Client, say: Any, endpoint_id: str, reason: str | None) -> No
       tessera wake detach e_0123456789abcdef
     """
     response = client.call("detach", endpoint_id=endpoint_id, reason=reason)
-    say(response, f"{response['state']}, {response['pending']} waiting")
+    emit(response, f"{response['state']}, {response['pending']} waiting")
 
 
 @click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -212,7 +212,7 @@ def run(client: Client, command: tuple[str, ...], plain: bool, allow_shell: bool
     Example:
       tessera wake run --repo api --harness claude -- claude
     """
-    from tessera.core.clock_and_chance import real_runtime
+    from tessera.core.runtime import real_runtime
     from tessera.wake import run_terminal
 
     fields = _registration(options, f"run {os.getpid()}")

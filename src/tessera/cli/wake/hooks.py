@@ -59,7 +59,9 @@ def hook(client: Client, harness: str) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @common.prints
 @common.takes_socket
-def install_hooks(client: Client, say: Any, harness: str, remove: bool, path: Path | None, yes: bool) -> None:
+def install_hooks(
+    client: Client, emit: Any, harness: str, remove: bool, path: Path | None, yes: bool
+) -> None:
     """Install or remove wake hooks in an agent's settings.
 
     Shows the change and asks for confirmation first.
@@ -77,7 +79,7 @@ def install_hooks(client: Client, say: Any, harness: str, remove: bool, path: Pa
     before = agent_files.json_object(path)
     after = removed(before) if remove else installed(before, harness)
     trust = "\nCodex will ask once whether to trust the hooks." if harness == "codex" and not remove else ""
-    change(path, agent_files.with_json(path, after), yes=yes, say=say, note=trust)
+    change(path, agent_files.with_json(path, after), yes=yes, emit=emit, note=trust)
 
 
 @click.command()

@@ -19,7 +19,7 @@ STATES = ["pending", "awaiting_ack", "injected", "acknowledged", "failed"]
 @click.option("--all", "everything", is_flag=True, help="Include endpoints that have ended.")
 @common.prints
 @common.takes_socket
-def endpoints(client: Client, say: Any, repo: str | None, everything: bool) -> None:
+def endpoints(client: Client, emit: Any, repo: str | None, everything: bool) -> None:
     """List the endpoints that can receive wakes.
 
     \b
@@ -43,7 +43,7 @@ def endpoints(client: Client, say: Any, repo: str | None, everything: bool) -> N
         for item in response["endpoints"]
     )
     columns = "endpoint, name, kind, state, reason, agent, repositories, waiting"
-    say(
+    emit(
         response,
         lambda: common.table(
             columns, rows, "No endpoints. Start one with: tessera wake run --repo REPO -- CMD"
@@ -73,7 +73,7 @@ def endpoints(client: Client, say: Any, repo: str | None, everything: bool) -> N
 @common.takes_socket
 def history(
     client: Client,
-    say: Any,
+    emit: Any,
     target_repo: str | None,
     states: tuple[str, ...],
     after: int | None,
@@ -110,7 +110,7 @@ def history(
         for item in response["messages"]
     )
     columns = "seq, wake, for, from, state, attempts, reason, created"
-    say(response, lambda: common.table(columns, rows, "No wakes yet.") + _legend(response["messages"]))
+    emit(response, lambda: common.table(columns, rows, "No wakes yet.") + _legend(response["messages"]))
 
 
 def _legend(messages: list[dict[str, Any]]) -> str:
@@ -126,7 +126,7 @@ def _legend(messages: list[dict[str, Any]]) -> str:
 @click.argument("message_id", metavar="ID")
 @common.prints
 @common.takes_socket
-def show(client: Client, say: Any, message_id: str) -> None:
+def show(client: Client, emit: Any, message_id: str) -> None:
     """Show a wake's text and delivery attempts.
 
     \b
@@ -134,7 +134,7 @@ def show(client: Client, say: Any, message_id: str) -> None:
       tessera wake show m_0123456789abcdef
     """
     message = client.call("message", message_id=message_id)["message"]
-    say(message, lambda: _format_wake(message))
+    emit(message, lambda: _format_wake(message))
 
 
 def _format_wake(message: dict[str, Any]) -> str:

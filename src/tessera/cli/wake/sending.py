@@ -42,7 +42,7 @@ POLL_SECONDS: Final = 0.2
 @common.takes_socket
 def send(
     client: Client,
-    say: Any,
+    emit: Any,
     repo: str,
     text: str | None,
     file: Any,
@@ -60,7 +60,7 @@ def send(
     Example:
       tessera wake send api -m "The review of pr-7 is in." --key pr-7 --wait acked
     """
-    from tessera.core.clock_and_chance import real_runtime
+    from tessera.core.runtime import real_runtime
     from tessera.core.text_decoding import NotText, TooLong, read
     from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
     from tessera.wake.limits import BODY_BYTES_MAX
@@ -89,11 +89,11 @@ def send(
             raise type(error)(advice, **error.extra) from error
         raise
     if wait_for is None:
-        say(response, f"{response['message_id']} {response['state']}")
+        emit(response, f"{response['message_id']} {response['state']}")
         _require_deliverable(response["message_id"], response)
         return
     message = _wait(client, response["message_id"], wait_for, within)
-    say(message, lambda: _outcome(client, message))
+    emit(message, lambda: _outcome(client, message))
     if message["state"] == "failed" or message["state"] not in REACHED[wait_for]:
         raise click.exceptions.Exit(1)
 
@@ -144,7 +144,7 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
 
 
 def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict[str, Any]:
-    from tessera.cli.common.wait_until import ask_until
+    from tessera.cli.common.wait_until import poll_until
     from tessera.wake.delay_reasons import ENDPOINT_ENDED
 
     def fetch() -> dict[str, Any]:
@@ -155,7 +155,7 @@ def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict
         is_over = message["state"] in REACHED[wait_for] or message["deferred_reason"] in ENDPOINT_ENDED
         return None if is_over else POLL_SECONDS
 
-    return ask_until(fetch, next_delay, within)
+    return poll_until(fetch, next_delay, within)
 
 
 @click.command()
@@ -164,7 +164,7 @@ def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict
 @click.option("--by", metavar="NAME", help="Name to record with the acknowledgement.")
 @common.prints
 @common.takes_socket
-def ack(client: Client, say: Any, message_ids: tuple[str, ...], note: str | None, by: str | None) -> None:
+def ack(client: Client, emit: Any, message_ids: tuple[str, ...], note: str | None, by: str | None) -> None:
     """Acknowledge receipt of wakes.
 
     In a sandbox that blocks sockets, this writes a file to ./.tessera/acks/ instead, which the service picks
@@ -185,7 +185,7 @@ def ack(client: Client, say: Any, message_ids: tuple[str, ...], note: str | None
                 raise
             path = ack_files.leave(Path.cwd(), message_id)
             response = {"message_id": message_id, "state": "left", "file": str(path)}
-        say(response, f"{message_id} {response['state']}")
+        emit(response, f"{message_id} {response['state']}")
 
 
 @click.command()
@@ -196,7 +196,7 @@ def ack(client: Client, say: Any, message_ids: tuple[str, ...], note: str | None
 @click.option("--reason", metavar="TEXT", help="Reason to record in the log.")
 @common.prints
 @common.takes_socket
-def retry(client: Client, say: Any, message_id: str, endpoint_id: str | None, reason: str | None) -> None:
+def retry(client: Client, emit: Any, message_id: str, endpoint_id: str | None, reason: str | None) -> None:
     """Retry a failed wake.
 
     Resets the attempt count. If the wake's endpoint has ended, the wake moves to its repository's live
@@ -207,7 +207,7 @@ def retry(client: Client, say: Any, message_id: str, endpoint_id: str | None, re
       tessera wake retry m_0123456789abcdef
     """
     response = client.call("retry", message_id=message_id, endpoint_id=endpoint_id, reason=reason)
-    say(response, f"{message_id} {response['state']}")
+    emit(response, f"{message_id} {response['state']}")
     _require_deliverable(message_id, response)
 
 
@@ -216,7 +216,7 @@ def retry(client: Client, say: Any, message_id: str, endpoint_id: str | None, re
 @click.option("--dry-run", is_flag=True, help="Report what would be sent without sending it.")
 @common.prints
 @common.takes_socket
-def replay(client: Client, say: Any, file: Any, dry_run: bool) -> None:
+def replay(client: Client, emit: Any, file: Any, dry_run: bool) -> None:
     """Resend the wakes in a capture file.
 
     Each wake is sent at most once, even if you replay the file again. You can also replay the service's own
@@ -235,6 +235,6 @@ def replay(client: Client, say: Any, file: Any, dry_run: bool) -> None:
         totals[result.outcome] += 1
         if result.outcome == "refused":
             click.echo(f"line {result.line}: {result.detail}", err=True)
-    say(dict(totals), ", ".join(f"{number} {name}" for name, number in sorted(totals.items())) or "no lines")
+    emit(dict(totals), ", ".join(f"{number} {name}" for name, number in sorted(totals.items())) or "no lines")
     if totals["refused"]:
         raise click.exceptions.Exit(1)

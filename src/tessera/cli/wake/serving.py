@@ -22,9 +22,9 @@ def serve() -> None:
     """
     import logging
 
-    from tessera.core.clock_and_chance import real_runtime
+    from tessera.core.runtime import real_runtime
     from tessera.wake import daemon, gita_registry
-    from tessera.wake.folders import run_directory, state_directory
+    from tessera.wake.paths import run_directory, state_directory
 
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
     code = daemon.serve(
@@ -40,7 +40,7 @@ def serve() -> None:
 @click.command()
 @common.prints
 @common.takes_socket
-def doctor(client: Any, say: Any) -> None:
+def doctor(client: Any, emit: Any) -> None:
     """Diagnose problems with wake delivery.
 
     Checks the service, gita's registry, tmux, agents and endpoints. Exits 1 if something needs attention.
@@ -49,11 +49,11 @@ def doctor(client: Any, say: Any) -> None:
     Example:
       tessera wake doctor
     """
-    from tessera.core.clock_and_chance import real_runtime
+    from tessera.core.runtime import real_runtime
     from tessera.wake.doctor import examine
 
     findings = examine(client, real_runtime())
-    say(
+    emit(
         {
             "findings": [
                 {"topic": finding.topic, "ok": finding.ok, "says": finding.detail} for finding in findings

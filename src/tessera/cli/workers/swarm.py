@@ -94,8 +94,8 @@ def up(url: str, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> 
       tessera up
     """
     import tessera
-    from tessera.core.clock_and_chance import real_runtime
     from tessera.core.errors import InvalidRequest
+    from tessera.core.runtime import real_runtime
     from tessera.core.store_urls import is_service
     from tessera.swarm import supervisor, swarm_file, task_lists, units
     from tessera.swarm import up as swarm_up
@@ -190,7 +190,7 @@ def down(url: str, finish: bool, undo: bool) -> None:
 
 @click.command()
 @click.argument("name", metavar="SESSION_OR_TASK")
-@options.takes_store_of_agents
+@options.takes_swarm_store
 def open(store: Tessera, name: str) -> None:
     """Sit down at a live session, or open the conversation of a task's agent.
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import click
 import msgspec
 
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest
-from tessera.core.temporary_folders import Scratch, sweep
+from tessera.core.runtime import real_runtime
+from tessera.core.temporary_directories import TemporaryDirectory, sweep
 from tessera.library import Tessera
 from tessera.swarm import commit_check, editable_installs, landing, strays, task_prompt
 from tessera.swarm.agent_limits import AgentLimits, Budget
@@ -70,7 +70,7 @@ class WorktreeCommandHandler(WorktreeHandler):
 
     async def _work(self, context: Context, saved: Checkpoint, prompt: str, used: Used) -> str | None:
         folder = saved.worktree.path
-        with Scratch(FOLDERS) as scratch:
+        with TemporaryDirectory(FOLDERS) as scratch:
             env = await asyncio.to_thread(
                 commit_check.environment, self._repository, folder, scratch / "hooks", os.environ
             )

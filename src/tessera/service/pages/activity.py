@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.core.limits import SAMPLES_MAX, SECOND_US
-from tessera.triage.queue_figures import DoneLately
+from tessera.triage.queue_stats import RecentThroughput
 
 MINUTE_US = 60 * SECOND_US
 
@@ -17,7 +17,7 @@ class Activity:
         self._now = 0
         self._done: dict[str, dict[int, int]] = {}
 
-    def add(self, found: DoneLately) -> None:
+    def add(self, found: RecentThroughput) -> None:
         """Add the completions read since the previous call, and drop minutes older than an hour."""
         if self.place is None:
             self.since = found.since

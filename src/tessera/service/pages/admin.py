@@ -16,14 +16,14 @@ from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
 from tessera.queue.models import Cancel, QueueRef, TaskRef
 from tessera.queue.rows import Relative
-from tessera.service.answers import Response
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.changes import Changes
 from tessera.service.pages.charts import picture
 from tessera.service.pages.lease_history import ENDS, leases_of
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
-from tessera.service.pages.trouble import Watch
-from tessera.triage.about import About, about
+from tessera.service.responses import Response
+from tessera.triage.task_details import About, about
 
 _STORY = Guarded(dashboard_queries.story, None)
 _ABOUT = Guarded(about, None)
@@ -32,14 +32,14 @@ _ABOUT = Guarded(about, None)
 class Admin:
     """Handlers for task details, API keys and pausing queues."""
 
-    def __init__(self, actions: PageActions, attention_cache: Watch, changes: Changes) -> None:
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache, changes: Changes) -> None:
         self._actions, self._attention, self._changes = actions, attention_cache, changes
 
     async def task(self, request: PageRequest) -> Response:
         """Show a task with its attempts, results, related tasks and events."""
         check_query(request.fields, "since", "did", "change")
-        params = dashboard_queries.AskStory(_task_id(request), _since(request.fields.get("since")))
-        story: dashboard_queries.Story = await self._actions.read(request, _STORY, params)
+        params = dashboard_queries.TaskPageRequest(_task_id(request), _since(request.fields.get("since")))
+        story: dashboard_queries.TaskPage = await self._actions.read(request, _STORY, params)
         details: About = await self._actions.read(request, _ABOUT, TaskRef(task_id=params.task_id))
         task = story.view
         this_task = Relative(
@@ -71,7 +71,7 @@ class Admin:
             leases=leases_of(story.events),
             picture=family,
             title=details.title,
-            successor_id=details.goes_on,
+            successor_id=details.successor_id,
             costs=details.costs,
             task_progress=details.progress,
             ends=ENDS,
@@ -178,7 +178,7 @@ def _since(text: str | None) -> int | None:
     return int(text)
 
 
-def _parent(story: dashboard_queries.Story) -> int | None:
+def _parent(story: dashboard_queries.TaskPage) -> int | None:
     return next(
         (relative.serial for relative in story.family.relatives if relative.task_id == story.view.parent_id),
         None,

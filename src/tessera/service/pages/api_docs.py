@@ -13,7 +13,6 @@ from urllib.parse import urlencode
 
 from msgspec import Struct
 
-from tessera.service.answers import NO_STORE, Response
 from tessera.service.openapi.document import document
 from tessera.service.pages.board import accepts_gzip
 from tessera.service.pages.page_request import (
@@ -25,6 +24,7 @@ from tessera.service.pages.page_request import (
     check_query,
 )
 from tessera.service.pages.templates_rendering import page
+from tessera.service.responses import NO_STORE, Response
 
 _BASE: Final = "$TESSERA_STORE"
 # example query for operations that need one of several parameters

@@ -16,9 +16,9 @@ from tessera.core.limits import BOARD_SECONDS, CHARTS_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
-from tessera.service.answers import NO_STORE, Response
 from tessera.service.key_cache import ANONYMOUS
 from tessera.service.pages.activity import Activity
+from tessera.service.pages.attention import SETTLED_DEAD, without_resolved_dead
 from tessera.service.pages.charts import CHART_HEIGHT, CHART_WIDTH, bars
 from tessera.service.pages.page_request import (
     HTML,
@@ -29,11 +29,11 @@ from tessera.service.pages.page_request import (
     check_query,
 )
 from tessera.service.pages.templates_rendering import page
-from tessera.service.pages.trouble import SETTLED_DEAD, without_resolved_dead
+from tessera.service.responses import NO_STORE, Response
 from tessera.surface import SURFACE
-from tessera.triage.queue_figures import done_lately
+from tessera.triage.queue_stats import recent_throughput
 
-_DONE = Guarded(done_lately, None)
+_DONE = Guarded(recent_throughput, None)
 
 
 class Chart(Struct, frozen=True):

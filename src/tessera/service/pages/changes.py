@@ -15,7 +15,7 @@ from msgspec import Struct
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
-from tessera.core.limits import CHANGES_REMEMBERED_MAX, TASKS_PER_CHANGE_MAX
+from tessera.core.limits import CHANGES_TRACKED_MAX, TASKS_PER_CHANGE_MAX
 from tessera.service.pages.page_request import PageActions, PageRequest
 from tessera.triage.bulk_requeue import BulkRequeue
 
@@ -183,7 +183,7 @@ class Changes:
         now_us = self._actions.runtime.now_us()
         progress = Progress(self._last, verb, request.caller.key_id, now_us)
         self._progress[progress.number] = progress
-        while len(self._progress) > CHANGES_REMEMBERED_MAX:
+        while len(self._progress) > CHANGES_TRACKED_MAX:
             del self._progress[next(iter(self._progress))]
 
         async def run() -> None:

@@ -7,11 +7,11 @@ from typing import Any, Final
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
-from tessera.core.typed_times import seconds
-from tessera.service.answers import Response
+from tessera.core.time_parsing import seconds
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
-from tessera.service.pages.trouble import Watch
+from tessera.service.responses import Response
 
 _SCOPE_FIELDS: Final = ("kind", "resource")
 
@@ -19,7 +19,7 @@ _SCOPE_FIELDS: Final = ("kind", "resource")
 class LimitPages:
     """Handlers for viewing and changing a queue's limits."""
 
-    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
         self._actions, self._attention = actions, attention_cache
 
     async def show(self, request: PageRequest) -> Response:

@@ -11,11 +11,11 @@ from tessera.core.models import Nothing
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
-from tessera.service.answers import Response
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.changes import Changes
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query
 from tessera.service.pages.time_ranges import SPANS, since
-from tessera.service.pages.trouble import Watch
+from tessera.service.responses import Response
 
 _QUEUES: Final = Guarded(dashboard_queries.every_queue, None)
 
@@ -23,7 +23,7 @@ _QUEUES: Final = Guarded(dashboard_queries.every_queue, None)
 class Overview:
     """Handlers for the pages that summarise the whole store."""
 
-    def __init__(self, actions: PageActions, attention_cache: Watch, changes: Changes) -> None:
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache, changes: Changes) -> None:
         self._actions, self._attention, self._changes = actions, attention_cache, changes
 
     async def show(self, request: PageRequest) -> Response:

@@ -14,15 +14,15 @@ from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.access.key_lookup import digest
 from tessera.access.rows import KeyRow
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden, InvalidRequest, UnsupportedMedia
+from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
-from tessera.service.answers import NO_STORE, NOSNIFF, Pairs, Response
 from tessera.service.key_cache import KeyCache
 from tessera.service.pages.sessions import Session, Sessions, tokens_equal
 from tessera.service.pages.templates_rendering import page
 from tessera.service.request_parsing import BodyReader, Headers, Receive, Scope
-from tessera.storage.port import EngineOnLoop, Transaction
+from tessera.service.responses import NO_STORE, NOSNIFF, Pairs, Response
+from tessera.storage.port import AsyncEngine, Transaction
 from tessera.surface import SURFACE
 
 HTML: Final = (b"content-type", b"text/html; charset=utf-8")
@@ -91,7 +91,7 @@ class PageActions:
     """The services that page handlers use: the engine, API keys and sessions."""
 
     def __init__(
-        self, engine: EngineOnLoop, keys: KeyCache, bodies: BodyReader, settings: Settings, runtime: Runtime
+        self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, settings: Settings, runtime: Runtime
     ) -> None:
         self.engine = engine
         self.keys = keys

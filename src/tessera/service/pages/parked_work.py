@@ -14,11 +14,11 @@ from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
 from tessera.queue.models import Resume, TaskRef
-from tessera.service.answers import Response
 from tessera.service.pages import schema_form
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of, seconds_between
-from tessera.service.pages.trouble import Watch
+from tessera.service.responses import Response
 
 _PARKED = Guarded(dashboard_queries.parked, None)
 _PARKED_TASK = Guarded(dashboard_queries.parked_task, None)
@@ -29,7 +29,7 @@ NULL: Final = b"null"
 class Work:
     """Handlers for listing and answering parked tasks and questions."""
 
-    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
         self._actions, self._attention = actions, attention_cache
 
     async def tasks(self, request: PageRequest) -> Response:

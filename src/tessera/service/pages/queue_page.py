@@ -8,10 +8,10 @@ from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.timestamps import rfc3339
 from tessera.handover.notes import notes_on_queue
-from tessera.service.answers import Response
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
-from tessera.service.pages.trouble import Watch
+from tessera.service.responses import Response
 
 _NOTES: Final = Guarded(notes_on_queue, None)
 
@@ -19,7 +19,7 @@ _NOTES: Final = Guarded(notes_on_queue, None)
 class QueuePage:
     """Handlers for a queue's page and its forms."""
 
-    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
         self._actions, self._attention = actions, attention_cache
 
     async def show(self, request: PageRequest) -> Response:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from tessera import models
 from tessera.core.models import Nothing
-from tessera.service.answers import Response
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
-from tessera.service.pages.trouble import Watch
+from tessera.service.responses import Response
 
 SORTS = ("tasks", "outputs", "events", "items", "records", "objects")
 
@@ -15,7 +15,7 @@ SORTS = ("tasks", "outputs", "events", "items", "records", "objects")
 class RetentionPage:
     """Handlers for viewing and changing retention periods."""
 
-    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
         self._actions, self._attention = actions, attention_cache
 
     async def show(self, request: PageRequest) -> Response:

@@ -9,7 +9,6 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.access import grants
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import (
     MethodNotAllowed,
     NotFound,
@@ -18,11 +17,12 @@ from tessera.core.errors import (
     Unauthorized,
     Unavailable,
 )
+from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
-from tessera.service.answers import NOSNIFF, Pairs, Response, no_content
 from tessera.service.key_cache import KeyCache
 from tessera.service.pages.admin import Admin
 from tessera.service.pages.api_docs import Docs
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.board import Board
 from tessera.service.pages.changes import Changes
 from tessera.service.pages.limits import LimitPages
@@ -35,10 +35,10 @@ from tessera.service.pages.schedules import SchedulePages
 from tessera.service.pages.sign_in import SignIn
 from tessera.service.pages.tasks import Tasks
 from tessera.service.pages.templates_rendering import static
-from tessera.service.pages.trouble import Watch
 from tessera.service.request_parsing import BodyReader, check_no_key_in_query, query_fields
+from tessera.service.responses import NOSNIFF, Pairs, Response, no_content
 from tessera.service.routes import matched
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.port import AsyncEngine
 
 Handler = Callable[[PageRequest], Awaitable[Response]]
 _STATIC: Final = {
@@ -69,13 +69,13 @@ class Pages:
     """The router for the web UI."""
 
     def __init__(
-        self, engine: EngineOnLoop, keys: KeyCache, bodies: BodyReader, settings: Settings, runtime: Runtime
+        self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, settings: Settings, runtime: Runtime
     ) -> None:
         actions = self._actions = PageActions(engine, keys, bodies, settings, runtime)
         self._sign_in = SignIn(actions)
         self._board = Board(actions)
         self._docs = Docs(actions)
-        attention_cache, changes = Watch(actions), Changes(actions)
+        attention_cache, changes = AttentionCache(actions), Changes(actions)
         self._attention = attention_cache
         retention = RetentionPage(actions, attention_cache)
         routes = [
@@ -179,7 +179,7 @@ class Pages:
             )
         self._actions.check_form(request, request.session.form_token)
         if route.area == "/admin" and not route.template.endswith("/sign-out"):
-            grants.is_admin(request.caller)  # other keys have read-only access
+            grants.require_admin(request.caller)  # other keys have read-only access
         return await handler(request)
 
 

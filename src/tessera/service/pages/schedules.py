@@ -13,16 +13,16 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SCHEDULES_SHOWN_MAX
 from tessera.core.timestamps import rfc3339
 from tessera.schedules.slots import described
-from tessera.service.answers import Response
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
-from tessera.service.pages.trouble import Watch
+from tessera.service.responses import Response
 
 
 class SchedulePages:
     """Handlers for listing and changing schedules."""
 
-    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
         self._actions, self._attention = actions, attention_cache
 
     async def show(self, request: PageRequest) -> Response:

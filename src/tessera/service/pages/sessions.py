@@ -15,8 +15,8 @@ from msgspec import Struct
 
 from tessera.access.grants import Caller
 from tessera.access.key_lookup import digest
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import SECOND_US, SESSION_SECONDS, SESSIONS_MAX, SESSIONS_PER_KEY_MAX
+from tessera.core.runtime import Runtime
 
 _FORM: Final = b"sign-in form"
 

@@ -8,8 +8,8 @@ from http import HTTPStatus
 from tessera.access.key_lookup import digest
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import SESSION_SECONDS
-from tessera.service.answers import Pairs, Response
 from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render
+from tessera.service.responses import Pairs, Response
 
 _BEARER = (b"www-authenticate", b"Bearer")
 _GUEST = "sign-in"

@@ -14,14 +14,14 @@ from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.exact_json import document
 from tessera.core.limits import TASKS_SHOWN_MAX
 from tessera.core.names import EFFECT_CLASSES
+from tessera.core.time_parsing import seconds
 from tessera.core.timestamps import rfc3339
-from tessera.core.typed_times import seconds
-from tessera.service.answers import Response
+from tessera.service.pages.attention import AttentionCache
 from tessera.service.pages.changes import UNFINISHED, Changes, Progress
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.time_ranges import SPANS, since
-from tessera.service.pages.trouble import Watch
+from tessera.service.responses import Response
 from tessera.triage.full_pages import extended, is_short
 
 _FILTERS: Final = (
@@ -43,7 +43,7 @@ _FIELDS: Final = (*_FILTERS, "within", "sort", "after", "change")
 class Tasks:
     """Handlers for the task list and its bulk actions."""
 
-    def __init__(self, actions: PageActions, attention_cache: Watch, changes: Changes) -> None:
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache, changes: Changes) -> None:
         self._actions, self._attention, self._changes = actions, attention_cache, changes
 
     async def show(self, request: PageRequest) -> Response:

@@ -17,7 +17,7 @@ from tessera.core.limits import DAY_SECONDS, SECOND_US, SHOWN_CHARS_MAX
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.triage.causes import telling_line
+from tessera.triage.causes import error_summary
 
 HERE: Final = Path(__file__).parent
 _CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
@@ -64,7 +64,7 @@ def _environment() -> Environment:
         number=number,
         plural=plural,
         money=money,
-        error_summary=telling_line,
+        error_summary=error_summary,
     )
     environment.globals.update(
         version=VERSION,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 from typing import Final
 
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US
+from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, SECOND_US
+from tessera.core.runtime import Runtime
 
 CONFLICT_PAUSE_SECONDS_MAX: Final = 0.5
 OUTAGE_PAUSE_SECONDS_MAX: Final = 2.0
@@ -14,12 +14,12 @@ _FIRST_PAUSE_SECONDS: Final = 0.02
 
 
 class Backoff:
-    """The retries of one step. The deadline is `PATIENCE_SECONDS_MAX` after creation."""
+    """The retries of one step. The deadline is `DATABASE_WAIT_SECONDS_MAX` after creation."""
 
     def __init__(self, runtime: Runtime, closing: threading.Event) -> None:
         self._runtime = runtime
         self._closing = closing
-        self._until_us = runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
+        self._until_us = runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
         self._retries = 0
         self._pause_seconds = _FIRST_PAUSE_SECONDS
 

@@ -13,25 +13,25 @@ from collections.abc import Iterator
 from typing import Final
 
 from tessera.core.errors import Unavailable
-from tessera.core.progress import Tell
+from tessera.core.progress import ProgressCallback
 from tessera.storage.d1.database import Database
-from tessera.storage.d1.holding import Hold, held
-from tessera.storage.d1.statements import Asked
+from tessera.storage.d1.statements import BoundStatement
+from tessera.storage.d1.store_locks import Hold, held
 from tessera.storage.d1.transfer import pages
 from tessera.storage.sqlite.transfer import SqliteTarget
-from tessera.storage.transfer_tables import WHOLE, Row, Table, tables
+from tessera.storage.transfer_tables import SMALL_TABLES, Row, Table, tables
 
 _KEY: Final = ("a", "b", "c", "d")  # a changed row's key columns; most tables use fewer
 _CHANGES: Final = f"create table changes (place integer primary key, name text not null, {', '.join(_KEY)})"
-_FEW: Final = 500  # block writes once at most this many changes remain
+_BLOCKING_CHANGES_MAX: Final = 500  # block writes once at most this many changes remain
 _CHANGES_PER_BATCH: Final = 5_000
 _IS_COPIED: Final = f"exists (select 1 from holds where hold = {Hold.COPYING:d} and until > unixepoch())"
 
 
-def copy(database: Database, target: SqliteTarget, on_progress: Tell) -> None:
+def copy(database: Database, target: SqliteTarget, on_progress: ProgressCallback) -> None:
     """Copy all rows of a store into a new file, as of the end of the copy."""
     with held(database, Hold.COPYING):
-        database.ask([*_drop_triggers(), Asked(_CHANGES), *_noting()])
+        database.ask([*_drop_triggers(), BoundStatement(_CHANGES), *_create_triggers()])
         try:
             done, of = 0, sum(_sizes(database))
             for table in tables():
@@ -40,7 +40,7 @@ def copy(database: Database, target: SqliteTarget, on_progress: Tell) -> None:
                     _put(target, table, page)
                     done += len(page)
             position, left, before = 0, _last_change(database), math.inf
-            while _FEW < left < before:  # catch up as long as the backlog shrinks
+            while _BLOCKING_CHANGES_MAX < left < before:  # catch up as long as the backlog shrinks
                 on_progress("copy changes", position, position + left)
                 _apply_changes(database, target, position, position + left)
                 position, before = position + left, left
@@ -57,11 +57,13 @@ def _apply_changes(database: Database, target: SqliteTarget, after: int, last: i
     """Recopy the rows affected by the changes numbered from `after` + 1 to `last`."""
     for first in range(after, last, _CHANGES_PER_BATCH):
         these = f"from changes where place > {first} and place <= {min(first + _CHANGES_PER_BATCH, last)}"
-        changed = {name for (name,) in database.ask([Asked(f"select distinct name {these}")]).rows[0]}
+        changed = {
+            name for (name,) in database.ask([BoundStatement(f"select distinct name {these}")]).rows[0]
+        }
         for table in (candidate for candidate in tables() if candidate.name in changed):
             keys = f"select distinct {', '.join(_KEY[: len(table.key)])} {these} and name = '{table.name}'"
-            if table.name not in WHOLE:
-                target.exchange(table, map(tuple, database.ask([Asked(keys)]).rows[0]), [])
+            if table.name not in SMALL_TABLES:
+                target.exchange(table, map(tuple, database.ask([BoundStatement(keys)]).rows[0]), [])
             among = f"select * from {table.name} where ({', '.join(table.key)}) in ({keys})"
             for page in _pages(database, table, among):
                 _put(target, table, page)
@@ -71,20 +73,20 @@ def _pages(database: Database, table: Table, among: str | None = None) -> Iterat
     """Yield a table's rows in pages, optionally only those that `among` selects. A small table is one
     page.
     """
-    if table.name in WHOLE:
+    if table.name in SMALL_TABLES:
         yield [row for page in pages(database, table) for row in page]
     else:
         yield from pages(database, table, among=among)
 
 
 def _put(target: SqliteTarget, table: Table, page: list[Row]) -> None:
-    if table.name in WHOLE:
+    if table.name in SMALL_TABLES:
         target.put(table, page)
     else:
         target.exchange(table, [], page)
 
 
-def _noting() -> Iterator[Asked]:
+def _create_triggers() -> Iterator[BoundStatement]:
     """Yield the triggers that record changes. If this process dies, they stop firing when its lock
     expires.
     """
@@ -93,28 +95,30 @@ def _noting() -> Iterator[Asked]:
         for action, rows in (("insert", ["new"]), ("update", ["old", "new"]), ("delete", ["old"])):
             keys = (", ".join(f"{row}.{column}" for column in table.key) for row in rows)
             noted = " union ".join(f"select '{table.name}', {key}" for key in keys)
-            yield Asked(
+            yield BoundStatement(
                 f"create trigger changes_{table.name}_{action} after {action} on {table.name} "
                 f"when {_IS_COPIED} begin {into} {noted}; end"
             )
 
 
-def _drop_triggers() -> Iterator[Asked]:
+def _drop_triggers() -> Iterator[BoundStatement]:
     for table in tables():
         for action in ("insert", "update", "delete"):
-            yield Asked(f"drop trigger if exists changes_{table.name}_{action}")
-    yield Asked("drop table if exists changes")
+            yield BoundStatement(f"drop trigger if exists changes_{table.name}_{action}")
+    yield BoundStatement("drop table if exists changes")
 
 
 def _last_change(database: Database) -> int:
-    found: int = database.ask([Asked("select coalesce(max(place), 0) as last from changes")]).rows[0][0][0]
+    found: int = database.ask([BoundStatement("select coalesce(max(place), 0) as last from changes")]).rows[
+        0
+    ][0][0]
     return found
 
 
 def _long_tables() -> list[Table]:
-    return [table for table in tables() if table.name not in WHOLE]
+    return [table for table in tables() if table.name not in SMALL_TABLES]
 
 
 def _sizes(database: Database) -> list[int]:
-    counted = [Asked(f"select count(*) as rows from {table.name}") for table in _long_tables()]
+    counted = [BoundStatement(f"select count(*) as rows from {table.name}") for table in _long_tables()]
     return [rows[0][0] for rows in database.ask(counted).rows]

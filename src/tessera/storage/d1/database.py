@@ -7,16 +7,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
-from tessera.core.limits import REMEMBERED_ROWS_MAX
+from tessera.core.limits import CACHED_ROWS_MAX
+from tessera.core.runtime import Runtime
 from tessera.storage import hints
 from tessera.storage.d1.backoff import Backoff
-from tessera.storage.d1.statements import Asked, Prepared, prepared
+from tessera.storage.d1.statements import BoundStatement, Prepared, prepared
 from tessera.storage.d1.worker import Address, Answer, NoResponse, Unreachable, Worker
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.hints import Read
-from tessera.storage.port import News
+from tessera.storage.port import CommitSummary
 from tessera.storage.remote_clock import Clock
 
 
@@ -43,14 +43,14 @@ class Database:
         self.node = ""  # a random prefix for this process's commit markers
         self.closing = threading.Event()
         self.meter = EngineMetrics()
-        self.watch: Callable[[News], None] | None = None
+        self.watch: Callable[[CommitSummary], None] | None = None
         self.spent = Spent()
         # The last results of statements that rarely change. They guide prefetching only, and never reach an
         # operation.
         self._remembered: dict[tuple[str, tuple[object, ...]], Any] = {}
         self._names: dict[int, str] = {}  # queue number -> name
 
-    def ask(self, batch: Sequence[Asked]) -> Answer:
+    def ask(self, batch: Sequence[BoundStatement]) -> Answer:
         """Run a batch that is safe to repeat, with retries. Raises `Unavailable` after the deadline."""
         backoff = self.backoff()
         while True:
@@ -73,7 +73,7 @@ class Database:
             f"the store's D1 database is not responding ({error})", definite=True, inside=self.shown
         ) from error
 
-    def run(self, batch: Sequence[Asked]) -> Answer:
+    def run(self, batch: Sequence[BoundStatement]) -> Answer:
         """Run a batch as one transaction, without retries. Raises the same errors as `Worker.run`."""
         since = self.runtime.elapsed_us()
         self.spent.round_trips += 1
@@ -89,7 +89,7 @@ class Database:
         if statement.row is self.prepared["queue_numbered"].row:
             self._names |= {row.queue: row.name for row in rows}
         if statement.is_cacheable and rows:
-            if len(self._remembered) >= REMEMBERED_ROWS_MAX:
+            if len(self._remembered) >= CACHED_ROWS_MAX:
                 self._remembered.clear()
             self._remembered[statement.name, values] = rows[0]
 
@@ -105,7 +105,7 @@ class Database:
         """Return a queue's name. Names never change, so they are cached."""
         if queue not in self._names:
             statement = self.prepared["queue_numbered"]
-            answer = self.ask([Asked(statement.text, (queue,))])
+            answer = self.ask([BoundStatement(statement.text, (queue,))])
             self.remember(statement, (queue,), statement.decode(answer.rows[0]))
         return self._names[queue]
 

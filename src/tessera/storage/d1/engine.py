@@ -9,17 +9,17 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import D1_NEWS_SECONDS, D1_VERBS_MAX
+from tessera.core.limits import D1_BATCH_MAX, D1_CHANGE_POLL_SECONDS
+from tessera.core.runtime import Runtime
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.migrate import migrate
-from tessera.storage.d1.readers import look_at
-from tessera.storage.d1.statements import spelled
+from tessera.storage.d1.readers import run_query
+from tessera.storage.d1.statements import bind_values
 from tessera.storage.d1.worker import Unreachable
 from tessera.storage.d1.writer import Writer
 from tessera.storage.jobs import Job, answer, name_of
-from tessera.storage.port import News, NotThereYet, Verb
+from tessera.storage.port import CommitSummary, StoreStarting, Verb
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
 
 
@@ -63,7 +63,7 @@ class JobQueue:
     def _next(self) -> list[Job]:
         with self._changed:
             self._changed.wait_for(lambda: self._waiting or self._closed)
-            return [self._waiting.popleft() for _ in range(min(len(self._waiting), D1_VERBS_MAX))]
+            return [self._waiting.popleft() for _ in range(min(len(self._waiting), D1_BATCH_MAX))]
 
 
 class _Backend:
@@ -78,9 +78,9 @@ class _Backend:
         self._queues[self._database.hints.pools.get(name_of(job.verb), "other")].add(job)
 
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
-        return partial(look_at, self._database, query, *args)
+        return partial(run_query, self._database, query, *args)
 
-    def listen(self, callback: Callable[[News], None]) -> None:
+    def listen(self, callback: Callable[[CommitSummary], None]) -> None:
         self._database.watch = callback
         self._poller = threading.Thread(
             target=_poll_commits, args=(self._database, callback), name="tessera-news", daemon=True
@@ -112,13 +112,13 @@ class D1Engine(RemoteEngine):
 
 
 class D1LoopEngine(RemoteLoopEngine):
-    """The D1 engine for an event loop. Raises `NotThereYet` if the network is not up yet."""
+    """The D1 engine for an event loop. Raises `StoreStarting` if the network is not up yet."""
 
     def __init__(self, url: str, runtime: Runtime, loop: asyncio.AbstractEventLoop) -> None:
         try:
             self._database = opened(url, runtime)
         except Unreachable as error:
-            raise NotThereYet(error.detail, definite=True, inside=error.inside) from error
+            raise StoreStarting(error.detail, definite=True, inside=error.inside) from error
         super().__init__(partial(_Backend, self._database), self._database.meter, loop)
 
 
@@ -133,15 +133,15 @@ def opened(url: str, runtime: Runtime) -> Database:
     return database
 
 
-def _poll_commits(database: Database, callback: Callable[[News], None]) -> None:
+def _poll_commits(database: Database, callback: Callable[[CommitSummary], None]) -> None:
     """Poll for commits by other processes, because D1 has no notifications."""
     statement = database.prepared["commits_of_others"]
     last: object = None
-    while not database.closing.wait(D1_NEWS_SECONDS):
+    while not database.closing.wait(D1_CHANGE_POLL_SECONDS):
         try:
-            found = database.ask([spelled(statement.text, (f"{database.node}.",))]).rows[0]
+            found = database.ask([bind_values(statement.text, (f"{database.node}.",))]).rows[0]
         except TesseraError:
             continue
         if found != last and last is not None:
-            callback(News(foreign=True))
+            callback(CommitSummary(foreign=True))
         last = found

@@ -14,15 +14,15 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import D1_JSON_BYTES_MAX
 from tessera.storage.d1.statements import (
     RESULT_BYTES_MAX,
-    Asked,
+    BoundStatement,
     Part,
     Prepared,
     as_rows,
+    bind_values,
     chunks,
     combined,
     pieces,
     prepared,
-    spelled,
 )
 from tessera.storage.d1.worker import Rejected, TooLarge
 from tessera.storage.hints import Read
@@ -34,10 +34,10 @@ _PAGING_PARAMETER: Final = re.compile(r"\b(limit|offset) [^,]{0,40}?\?")  # cann
 _SINGLE_COMPARISONS_MAX: Final = 8  # per statement; more reads are compared through one JSON array
 
 
-def require(condition: Part, name: str) -> Asked:
+def require(condition: Part, name: str) -> BoundStatement:
     """Return a statement that aborts its batch unless a condition holds."""
     statement = prepared()["lost"]
-    return spelled(statement.text, statement.bind({"is_so": condition, "what": f"lost {name} "}))
+    return bind_values(statement.text, statement.bind({"is_so": condition, "what": f"lost {name} "}))
 
 
 def conflict_in(error: Rejected) -> str | None:
@@ -46,7 +46,7 @@ def conflict_in(error: Rejected) -> str | None:
     return None if found is None else found[1] or found[0]
 
 
-def small(sizes: Sequence[Asked]) -> list[Asked]:
+def small(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
     """Return guards that abort a batch if the size expressions could add up to more than the result limit."""
     return [
         require(Part(f"{' + '.join(terms)} <= {RESULT_BYTES_MAX * len(terms) // len(sizes)}", values), _SIZE)
@@ -67,11 +67,11 @@ def request_too_large(error: TooLarge) -> InvalidRequest:
     )
 
 
-def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[Asked]:
+def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
     """Yield guards that abort a batch unless each read still returns the given rows."""
     expected: dict[str, list[tuple[Read, list[str]]]] = defaultdict(list)
     for read, rows in reads.items():
-        if (statement := prepared()[read.name]).telling:
+        if (statement := prepared()[read.name]).compared_columns:
             expected[read.name].append((read, statement.fingerprints(rows)))
     conditions = [entry for name, same in expected.items() for entry in _conditions(prepared()[name], same)]
     for terms, values in combined(conditions):
@@ -85,7 +85,7 @@ def compares_many(statement: Prepared) -> bool:
     return _PAGING_PARAMETER.search(statement.text) is None
 
 
-def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> Iterator[Asked]:
+def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> Iterator[BoundStatement]:
     """Yield the conditions for the reads of one statement. No value in them exceeds D1's limit."""
     together: list[tuple[object, ...]] = []
     are_many = len(expected) > _SINGLE_COMPARISONS_MAX and compares_many(statement)
@@ -100,7 +100,7 @@ def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> 
         for part in parts:
             limit = -1 if part is parts[-1] else len(part)  # the last part also detects added rows
             condition = f"{statement.is_now(limit, offset)} is ?{len(read.values) + 1}"
-            yield spelled(condition, (*read.values, ";".join(part) or None))
+            yield bind_values(condition, (*read.values, ";".join(part) or None))
             offset += len(part)
     for rows in pieces(together):
-        yield Asked(statement.each_is_now(), (as_rows(rows),))
+        yield BoundStatement(statement.each_is_now(), (as_rows(rows),))

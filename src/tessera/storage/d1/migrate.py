@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from tessera.core.errors import Unavailable
 from tessera.storage.d1.database import Database
-from tessera.storage.d1.statements import Asked, spelled
+from tessera.storage.d1.statements import BoundStatement, bind_values
 from tessera.storage.d1.worker import NoResponse, Rejected, Unreachable
 from tessera.storage.sqlite.migrate import Migration, migrations, schema
 
@@ -23,8 +23,8 @@ OWN: Final = (
     "at integer not null) strict, without rowid",
     "create table holds (hold integer primary key, holder text not null, until integer not null) strict",
 )
-PART: Final = "a store is being moved to this database"
-MOVE_ON: Final = "run `tessera migrate-store` again to finish the move"
+MOVE_IN_PROGRESS: Final = "a store is being moved to this database"
+FINISH_MOVE_HINT: Final = "run `tessera migrate-store` again to finish the move"
 _QUOTED_OR_COMMENT: Final = re.compile(r"""('[^']*'|"[^"]*")|--[^\n]*""")
 _FOUND: Final = (
     "select max(version) as version, lower(hex(randomblob(12))) as node from migrations",
@@ -50,7 +50,7 @@ def migrate(database: Database, *, whole: bool = True) -> None:
     Unless `whole` is False, an incomplete copy from a store move is rejected too.
     """
     known, backoff = migrations(), database.backoff()
-    found = look_at_schema(database)
+    found = read_schema_state(database)
     while found.version != len(known):
         version = found.version
         if version is not None and version > len(known):
@@ -61,34 +61,34 @@ def migrate(database: Database, *, whole: bool = True) -> None:
             )
         missing = known if version is None else known[version : version + 1]
         text = schema(known) if version is None else missing[0][2]
-        batch = [Asked(sql) for sql in statements_of(text)] + list(_recorded(database, missing))
+        batch = [BoundStatement(sql) for sql in statements_of(text)] + list(_recorded(database, missing))
         if version is None:
             store_id = database.runtime.new_id("st_")
             batch += [
-                *map(Asked, OWN),
-                Asked("insert into meta (name, value) values ('store_id', ?1)", (store_id,)),
+                *map(BoundStatement, OWN),
+                BoundStatement("insert into meta (name, value) values ('store_id', ?1)", (store_id,)),
             ]
         try:
             database.run(batch)
         except (Unreachable, NoResponse) as error:
-            if (found := look_at_schema(database)).version == version:  # otherwise the migration committed
+            if (found := read_schema_state(database)).version == version:  # otherwise the migration committed
                 database.wait_or_raise(backoff, error)
                 continue
         except Rejected as rejected:
-            if look_at_schema(database).version == version:
+            if read_schema_state(database).version == version:
                 raise Unavailable(f"the store could not be upgraded: {rejected}", definite=True) from rejected
         database.runtime.reach("migrate.written")
-        found, backoff = look_at_schema(database), database.backoff()
+        found, backoff = read_schema_state(database), database.backoff()
     if whole and found.is_part:
-        raise Unavailable(f"{PART}: {MOVE_ON}", definite=True)
+        raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
 
 
-def look_at_schema(database: Database) -> SchemaState:
+def read_schema_state(database: Database) -> SchemaState:
     """Read a database's schema state. Raises `Unavailable` if it contains another program's tables."""
     try:
-        [[version, database.node]], _, part = database.ask(list(map(Asked, _FOUND))).rows
+        [[version, database.node]], _, part = database.ask(list(map(BoundStatement, _FOUND))).rows
     except Rejected as rejected:
-        if database.ask([Asked(_TABLES)]).rows[0]:
+        if database.ask([BoundStatement(_TABLES)]).rows[0]:
             raise Unavailable(
                 "this D1 database contains other tables and no Tessera store: create a dedicated database",
                 definite=True,
@@ -109,8 +109,8 @@ def statements_of(script: str) -> Iterator[str]:
                 statement = ""
 
 
-def _recorded(database: Database, applied: list[Migration]) -> Iterator[Asked]:
+def _recorded(database: Database, applied: list[Migration]) -> Iterator[BoundStatement]:
     for version, name, _ in applied:
-        yield spelled(
+        yield bind_values(
             "insert into migrations values (?1, ?2, ?3)", (version, name, database.runtime.now_us())
         )

@@ -15,7 +15,7 @@ from tessera.storage.port import Verb
 _TRIES_MAX: Final = 8  # attempts before a query gives up because of concurrent writes
 
 
-def look_at(database: Database, query: Verb, *args: Any) -> Any:
+def run_query(database: Database, query: Verb, *args: Any) -> Any:
     """Run a read-only operation on a consistent snapshot.
 
     If a write lands between its round trips, it is retried with all its reads prefetched together.

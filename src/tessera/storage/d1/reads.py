@@ -14,7 +14,7 @@ from tessera.storage.d1 import guards
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.read_ahead import ReadAhead
 from tessera.storage.d1.rows import Opening
-from tessera.storage.d1.statements import Asked, Part, Prepared, first_page, spelled
+from tessera.storage.d1.statements import BoundStatement, Part, Prepared, bind_values, first_page
 from tessera.storage.d1.worker import Rejected, TooLarge
 from tessera.storage.hints import ColumnOf, Read
 
@@ -112,7 +112,7 @@ class Reads:
             raise
         return True
 
-    def comparisons(self, reads: Iterable[Read]) -> Iterable[Asked]:
+    def comparisons(self, reads: Iterable[Read]) -> Iterable[BoundStatement]:
         """Return statements that abort a batch if any of these reads would now return different rows."""
         return guards.unchanged({read: self.used[read] for read in reads if read in self.used})
 
@@ -160,8 +160,10 @@ class Reads:
         checked = [read for read in wanted if prepared[read.name].may_be_large]
         if len(checked) <= _UNCHECKED_READS_MAX:
             checked = [read for read in checked if read.name not in _ONE_ROW]
-        checks = guards.small([spelled(prepared[read.name].size(), self._values(read)) for read in checked])
-        batch = [spelled(prepared[read.name].text, self._values(read)) for read in wanted]
+        checks = guards.small(
+            [bind_values(prepared[read.name].size(), self._values(read)) for read in checked]
+        )
+        batch = [bind_values(prepared[read.name].text, self._values(read)) for read in wanted]
         try:
             results = self._round_trip(
                 [*checks, *batch], immutable=all(read.name in _IMMUTABLE for read in wanted)
@@ -190,15 +192,15 @@ class Reads:
         self.paged.add(read)
         self._keep(statement, read, rows)
 
-    def _round_trip(self, batch: list[Asked], *, immutable: bool = False) -> list[list[list[Any]]]:
+    def _round_trip(self, batch: list[BoundStatement], *, immutable: bool = False) -> list[list[list[Any]]]:
         """Run statements, and record the clock and commit counter that they saw."""
         first, *results = self._send(
-            [spelled(self._opening.text, (self._database.clock.scripted(),)), *batch]
+            [bind_values(self._opening.text, (self._database.clock.scripted(),)), *batch]
         )
         self._open(self._opening.decode(first)[0], immutable=immutable)
         return results
 
-    def _send(self, batch: list[Asked]) -> list[list[list[Any]]]:
+    def _send(self, batch: list[BoundStatement]) -> list[list[list[Any]]]:
         self.raise_failure()
         try:
             return self._database.ask(batch).rows if batch else []

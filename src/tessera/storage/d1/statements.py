@@ -50,7 +50,7 @@ _FINGERPRINT: Final = {
 Item = TypeVar("Item")
 
 
-class Asked(NamedTuple):
+class BoundStatement(NamedTuple):
     """A statement ready to send: SQL text and a value for each placeholder."""
 
     text: str
@@ -73,13 +73,13 @@ class Part(NamedTuple):
     values: Sequence[object]
 
 
-def spelled(text: str, args: Sequence[object]) -> Asked:
+def bind_values(text: str, args: Sequence[object]) -> BoundStatement:
     """Bind values to a statement's numbered placeholders, encoding them for D1."""
     placeholders: list[str] = []
     values: list[object] = []
     for value in args:
         if isinstance(value, Part):
-            part = spelled(*value)
+            part = bind_values(*value)
             placeholders.append(part.moved(len(values)))
             values += part.values
             continue
@@ -95,7 +95,7 @@ def spelled(text: str, args: Sequence[object]) -> Asked:
         values.append(str(int(value)) if isinstance(value, int) else value)
         position = f"?{len(values)}"
         placeholders.append(f"cast({position} as integer)" if isinstance(value, int) else position)
-    return Asked(_PLACE.sub(lambda found: placeholders[int(found[1]) - 1], text), values)
+    return BoundStatement(_PLACE.sub(lambda found: placeholders[int(found[1]) - 1], text), values)
 
 
 def is_wide(column: str) -> bool:
@@ -125,8 +125,22 @@ class Prepared:
     unchanged.
     """
 
-    __slots__ = ("_compared_as", "_fields", "_row", "as_rows", "bind", "is_cacheable", "may_be_large",
-                 "may_change", "name", "params", "row", "row_size", "telling", "text")  # fmt: skip
+    __slots__ = (
+        "_compared_as",
+        "_fields",
+        "_row",
+        "as_rows",
+        "bind",
+        "compared_columns",
+        "is_cacheable",
+        "may_be_large",
+        "may_change",
+        "name",
+        "params",
+        "row",
+        "row_size",
+        "text",
+    )  # fmt: skip
 
     def __init__(self, statement: Statement) -> None:
         self.name = statement.name
@@ -142,7 +156,7 @@ class Prepared:
             self.text = args.replace("json_each(?)", "json_each(?1)")
         self._row: Callable[..., Any] = tuple
         self._fields: list[tuple[int, Callable[[Any], Any]]] = []  # columns that need decoding
-        self.telling: tuple[str, ...] = ()
+        self.compared_columns: tuple[str, ...] = ()
         self._compared_as: dict[str, str] = {}
         self.may_be_large = False
         self.row_size = "0"
@@ -163,9 +177,9 @@ class Prepared:
             )
             if not self.text.startswith(("select", "with")):
                 return  # only queries are checked for changes
-            self.telling = version or tuple(field for field in fields if kinds[field] in (int, str))
+            self.compared_columns = version or tuple(field for field in fields if kinds[field] in (int, str))
             self._compared_as = {
-                entry: _compared_as(statement.row, entry, kinds[entry]) for entry in self.telling
+                entry: _compared_as(statement.row, entry, kinds[entry]) for entry in self.compared_columns
             }
             texts = [field for field in fields if kinds[field] in (str, bytes)]
             self.row_size = row_size(texts, len(fields))
@@ -194,7 +208,7 @@ class Prepared:
     def is_now(self, limit: int = -1, offset: int = 0) -> str:
         """Return an expression that joins the sorted fingerprints of a range of rows, or is null if empty."""
         fingerprint = " || ',' || ".join(
-            _FINGERPRINT[self._compared_as[field]].format(field) for field in self.telling
+            _FINGERPRINT[self._compared_as[field]].format(field) for field in self.compared_columns
         )
         rows = f"select {fingerprint} as fingerprint from ({self.text})"
         if (limit, offset) != (-1, 0):
@@ -214,7 +228,7 @@ class Prepared:
 
     def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
         """Return the sorted fingerprints of rows that were read, as `is_now` computes them."""
-        fields = [(field, self._compared_as[field]) for field in self.telling]
+        fields = [(field, self._compared_as[field]) for field in self.compared_columns]
         return sorted(
             ",".join(_fingerprint(getattr(row, field), how) for field, how in fields) for row in rows_read
         )
@@ -243,7 +257,7 @@ def row_size(columns: Sequence[str], column_count: int) -> str:
     return " + ".join([str(_COLUMN_BYTES * column_count), *lengths])
 
 
-def first_page(query: str, values: Sequence[object], size: str) -> list[Asked]:
+def first_page(query: str, values: Sequence[object], size: str) -> list[BoundStatement]:
     """Return a statement that counts a query's rows, and one that returns as many as fit in a result.
 
     At least one row is returned. `size` comes from `row_size`.
@@ -252,8 +266,8 @@ def first_page(query: str, values: Sequence[object], size: str) -> list[Asked]:
     running = f"select sum(size) over (rows unbounded preceding) as size from ({sizes})"
     fitting = f"select max(1, count(*)) from ({running}) where size <= {RESULT_BYTES_MAX}"
     return [
-        spelled(f"select count(*) as rows from ({query})", values),
-        spelled(f"select * from ({query}) limit ({fitting})", values),
+        bind_values(f"select count(*) as rows from ({query})", values),
+        bind_values(f"select * from ({query}) limit ({fitting})", values),
     ]
 
 
@@ -322,10 +336,10 @@ def chunks(items: Iterable[Item], size: Callable[[Item], int], size_max: int) ->
         yield chunk
 
 
-def combined(terms: Iterable[Asked]) -> Iterator[tuple[list[str], list[object]]]:
+def combined(terms: Iterable[BoundStatement]) -> Iterator[tuple[list[str], list[object]]]:
     """Group expressions so that each group fits in one statement. Yields their texts and their values."""
 
-    def percent_of_statement(term: Asked) -> int:
+    def percent_of_statement(term: BoundStatement) -> int:
         return max(_TERM_PERCENT_MIN, len(term.values), len(term.text) // 1_000 + 1)
 
     for group in chunks(terms, percent_of_statement, _TERMS_PERCENT_MAX):
@@ -350,11 +364,11 @@ def _for_one_row() -> Mapping[str, Prepared]:
     return {name: Prepared(catalogue.stores()[name]) for name, entry in prepared().items() if entry.as_rows}
 
 
-def for_one_row(name: str, values: Sequence[object]) -> Asked:
+def for_one_row(name: str, values: Sequence[object]) -> BoundStatement:
     """Return a single-row write. `values` are in the parameter order of the D1 statement."""
     statement = prepared()[name]
     if statement.as_rows:
         args = dict(zip(statement.params, values, strict=True))
         statement = _for_one_row()[name]
         values = statement.bind(args)
-    return spelled(statement.text, values)
+    return bind_values(statement.text, values)

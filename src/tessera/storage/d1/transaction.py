@@ -69,12 +69,14 @@ class D1Transaction(PendingTransaction):
 
     __slots__ = ("_overdue_max", "_reads", "decided")
 
-    def __init__(self, reads: Reads, pending: Pending, settled: int, overdue_max: int | None) -> None:
+    def __init__(
+        self, reads: Reads, pending: Pending, overdue_processed: int, overdue_max: int | None
+    ) -> None:
         super().__init__(pending)
         self._overdue_max = overdue_max
         self._reads = reads
         self.decided = OperationLog()
-        self.settled = settled
+        self.overdue_processed = overdue_processed
         self.wrote = False
 
     @property
@@ -109,7 +111,7 @@ class D1Transaction(PendingTransaction):
         """Return True only if the queue's overdue work was skipped, since due times are not cached."""
         return queue in self.passed_over
 
-    def quiet_until(self, queue: int, at: int) -> None:
+    def nothing_due_before(self, queue: int, at: int) -> None:
         """Do nothing, since due times are not cached."""
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
@@ -129,11 +131,11 @@ class D1Transaction(PendingTransaction):
 class D1Snapshot(ReadOnly):
     """A read-only operation's view of the store."""
 
-    __slots__ = ("_reads", "settled", "writable")
+    __slots__ = ("_reads", "overdue_processed", "writable")
 
     def __init__(self, reads: Reads) -> None:
         self._reads = reads
-        self.settled = 0
+        self.overdue_processed = 0
         self.writable = True
 
     @property

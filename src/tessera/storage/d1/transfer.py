@@ -13,15 +13,15 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.runtime import Runtime
 from tessera.storage.d1.database import Database
-from tessera.storage.d1.holding import held
-from tessera.storage.d1.migrate import MOVE_ON, PART, migrate
+from tessera.storage.d1.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS, migrate
 from tessera.storage.d1.readers import run_large_query
 from tessera.storage.d1.statements import (
-    Asked,
+    BoundStatement,
     as_rows,
+    bind_values,
     chunks,
     decode_row,
     first_page,
@@ -29,11 +29,11 @@ from tessera.storage.d1.statements import (
     pieces,
     row_size,
     select_expression,
-    spelled,
 )
+from tessera.storage.d1.store_locks import held
 from tessera.storage.d1.worker import REQUEST_BYTES_MAX
 from tessera.storage.port import Verb
-from tessera.storage.transfer_tables import DERIVED, MARK, WHOLE, Row, Table, after, tables
+from tessera.storage.transfer_tables import DERIVED, MARK, SMALL_TABLES, Row, Table, after, tables
 
 _ROWS_PER_PAGE: Final = 5_000
 _BUT_MARK: Final = f"where name <> '{MARK}'"
@@ -93,7 +93,7 @@ class _Endpoint:
         )
 
     def _scalar(self, sql: str, *args: object) -> Any:
-        rows = self._database.ask([spelled(sql, args)]).rows[0]
+        rows = self._database.ask([bind_values(sql, args)]).rows[0]
         return rows[0][0] if rows else None
 
 
@@ -104,7 +104,7 @@ class D1Source(_Endpoint):
         super().__init__(url, runtime)
         try:
             if self._scalar("select value from meta where name = ?1", MARK) is not None:
-                raise Unavailable(f"{PART}: {MOVE_ON}", definite=True)
+                raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
             self.identity = self._identity()
         except BaseException:
             self.close()
@@ -123,7 +123,7 @@ class D1Target(_Endpoint):
         if found is None:
             self._require_empty(identity)
         if found != identity:
-            mark = spelled("insert or replace into meta (name, value) values (?1, ?2)", (MARK, identity))
+            mark = bind_values("insert or replace into meta (name, value) values (?1, ?2)", (MARK, identity))
             self._write([mark, *self._delete_statements()])
         return bool(found == identity)
 
@@ -135,14 +135,16 @@ class D1Target(_Endpoint):
         sql = (
             f"select {', '.join(map(select_expression, table.key))} from {table.name} order by {down} limit 1"
         )
-        rows = self._database.ask([Asked(sql)]).rows[0]
+        rows = self._database.ask([BoundStatement(sql)]).rows[0]
         return decode_row(table.key, rows[0]) if rows else None
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
         """Insert rows, ignoring duplicates, because a batch is resent if its response is lost."""
-        batch: list[Asked] = []
-        if table.name in WHOLE:
-            batch.append(Asked(f"delete from {table.name} {_BUT_MARK if table.name == 'meta' else ''}"))
+        batch: list[BoundStatement] = []
+        if table.name in SMALL_TABLES:
+            batch.append(
+                BoundStatement(f"delete from {table.name} {_BUT_MARK if table.name == 'meta' else ''}")
+            )
         columns = ", ".join(table.columns)
         positions = range(len(table.columns))
         values = ", ".join(f"j.value ->> {item}" for item in positions)
@@ -155,9 +157,9 @@ class D1Target(_Endpoint):
         )
         for piece in pieces(list(rows)):
             if len(piece) == 1:  # the row may contain bytes or be too large for JSON
-                batch.append(spelled(alone, piece[0]))
+                batch.append(bind_values(alone, piece[0]))
             else:
-                batch.append(Asked(many, (as_rows(piece),)))
+                batch.append(BoundStatement(many, (as_rows(piece),)))
         self._write(batch)
 
     def kept(self, table: Table, row: Row) -> Row:
@@ -172,14 +174,14 @@ class D1Target(_Endpoint):
         return run_large_query(self._database, query, *args)
 
     def finish(self) -> None:
-        self._write([spelled("delete from meta where name = ?1", (MARK,))])
+        self._write([bind_values("delete from meta where name = ?1", (MARK,))])
 
     def _require_empty(self, identity: str) -> None:
         """Raise `InvalidRequest` if the target has data. A store that was only initialized counts as
         empty.
         """
         for table in tables():
-            if table.name not in WHOLE:
+            if table.name not in SMALL_TABLES:
                 new = " where created_at is not null" if table.name == "buckets" else ""
                 if self._scalar(f"select 1 as one from {table.name}{new} limit 1"):
                     is_same = identity == self._identity()
@@ -192,12 +194,15 @@ class D1Target(_Endpoint):
                         )
                     )
 
-    def _delete_statements(self) -> list[Asked]:
+    def _delete_statements(self) -> list[BoundStatement]:
         """Return statements that delete the copied data but keep the marker, in reverse foreign key order."""
-        named = [*DERIVED, *(table.name for table in reversed(tables()) if table.name not in WHOLE)]
-        return [Asked("pragma defer_foreign_keys = on"), *(Asked(f"delete from {name}") for name in named)]
+        named = [*DERIVED, *(table.name for table in reversed(tables()) if table.name not in SMALL_TABLES)]
+        return [
+            BoundStatement("pragma defer_foreign_keys = on"),
+            *(BoundStatement(f"delete from {name}") for name in named),
+        ]
 
-    def _write(self, batch: Sequence[Asked]) -> None:
+    def _write(self, batch: Sequence[BoundStatement]) -> None:
         """Run statements in order, in several transactions if they are large: a move can resume anywhere."""
         for part in chunks(batch, lambda item: len(msgspec.json.encode(item)), REQUEST_BYTES_MAX // 2):
             self._database.ask(part)

@@ -18,7 +18,7 @@ from tessera.core.limits import CONNECT_SECONDS_MAX, STATEMENT_SECONDS_MAX
 from tessera.core.names import VERSION
 from tessera.core.proxies import is_loopback, proxy_for
 from tessera.core.text_decoding import setting
-from tessera.storage.d1.statements import Asked
+from tessera.storage.d1.statements import BoundStatement
 
 SECRET: Final = "TESSERA_D1_SECRET"  # noqa: S105 - the variable's name
 _BEFORE_SENDING: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
@@ -105,7 +105,7 @@ class Worker:
             "user-agent": f"tessera/{VERSION}",  # Cloudflare's Browser Integrity Check requires one
         }
 
-    def run(self, batch: Sequence[Asked]) -> Answer:
+    def run(self, batch: Sequence[BoundStatement]) -> Answer:
         """Run statements as one transaction.
 
         Raises `Rejected` if the database rejected the batch, `Unavailable` if it definitely did not run, and

@@ -14,14 +14,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import DUE_PER_SETTLE_MAX, LOST_RACES_MAX, SETTLES_PER_TURN_MAX
+from tessera.core.limits import LOST_RACES_MAX, OVERDUE_BATCH_MAX, OVERDUE_ROUNDS_MAX
 from tessera.core.states import STATES
 from tessera.storage.d1 import guards
 from tessera.storage.d1.backoff import CONFLICT_PAUSE_SECONDS_MAX
 from tessera.storage.d1.conflicts import Conflicts
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.reads import Reads
-from tessera.storage.d1.statements import Asked, Part, as_rows, for_one_row, pieces, spelled
+from tessera.storage.d1.statements import BoundStatement, Part, as_rows, bind_values, for_one_row, pieces
 from tessera.storage.d1.transaction import D1Transaction, OperationLog, Write
 from tessera.storage.d1.worker import NoResponse, Rejected, TooLarge, Unreachable
 from tessera.storage.hints import Read
@@ -123,7 +123,7 @@ class Writer:
     def _shrink(self, job: Job, error: TooLarge) -> None:
         """Halve the work of the next attempt. Raises `InvalidRequest` if it cannot be divided."""
         if self._settled and self._overdue_max != 1:
-            self._overdue_max = (self._overdue_max or DUE_PER_SETTLE_MAX) // 2
+            self._overdue_max = (self._overdue_max or OVERDUE_BATCH_MAX) // 2
         elif (smaller := self._smaller_request(job)) is not None:
             job.args = (*job.args[:-1], smaller)
         else:
@@ -135,14 +135,14 @@ class Writer:
         self._pending.clear()
         self._reads = Reads(self._database, [job.args for job in jobs])
         self._reads.may_page = not any(map(self._smaller_request, jobs))
-        settled = [job.settled for job in jobs]
+        overdue_processed = [job.overdue_processed for job in jobs]
         try:
             self._reads.prefetch([*self._database.hints.reads_of_jobs(self._database, jobs), *again])
             self._decide(jobs)
             self._commit()
         except BaseException:
-            for job, before in zip(jobs, settled, strict=True):
-                job.settled, job.backlog = before, None
+            for job, before in zip(jobs, overdue_processed, strict=True):
+                job.overdue_processed, job.backlog = before, None
             raise
         finally:
             self._pending.clear()
@@ -169,7 +169,7 @@ class Writer:
         """Run an operation. If it reports overdue work, process that in this batch and retry in the next."""
         backlog, job.backlog = job.backlog, None
         passed_over = set() if backlog is None else backlog.passed_over
-        for _ in range(SETTLES_PER_TURN_MAX):
+        for _ in range(OVERDUE_ROUNDS_MAX):
             if backlog is None or not backlog.steps:
                 tx = self._transaction(job, passed_over)
                 try:
@@ -188,7 +188,7 @@ class Writer:
             if self._settled:  # the next step must see the previous step's writes
                 break
             tx = self._transaction(job, passed_over)
-            job.settled += backlog.steps.popleft()(tx, self._runtime)
+            job.overdue_processed += backlog.steps.popleft()(tx, self._runtime)
             self._decided.append(tx.decided)
             if tx.wrote:
                 self._settled = True
@@ -198,7 +198,7 @@ class Writer:
         return AGAIN
 
     def _transaction(self, job: Job, passed_over: set[int]) -> D1Transaction:
-        tx = D1Transaction(self._reads, self._pending, job.settled, self._overdue_max)
+        tx = D1Transaction(self._reads, self._pending, job.overdue_processed, self._overdue_max)
         tx.passed_over = passed_over
         return tx
 
@@ -234,7 +234,7 @@ class Writer:
             if not self._was_committed():
                 raise
 
-    def _batch(self) -> Iterator[Asked]:
+    def _batch(self) -> Iterator[BoundStatement]:
         """Yield the commit marker, each operation's guards and writes, and then the counts and events."""
         yield self._bind("leave_mark", writer=self._name, number=self._number)
         yield guards.require(Part("changes() = 1", ()), guards.MARK)
@@ -261,7 +261,7 @@ class Writer:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:
                     yield read
 
-    def _written(self, write: Write) -> Iterator[Asked]:
+    def _written(self, write: Write) -> Iterator[BoundStatement]:
         statement = self._database.prepared[write.name]
         if len(write.rows) > 1 and statement.as_rows:
             yield from self._many(write)
@@ -272,22 +272,22 @@ class Writer:
             if not single.always_changes and not write.may_be_noop:
                 yield guards.require(Part("changes() > 0", ()), write.name)
 
-    def _many(self, write: Write) -> Iterator[Asked]:
+    def _many(self, write: Write) -> Iterator[BoundStatement]:
         """Yield a multi-row write, split into several statements if it is large."""
         statement = self._database.prepared[write.name]
         for rows in pieces(write.rows):
             if len(rows) == 1 and write.name != "append_event":
                 yield from self._written(write._replace(rows=rows))
                 continue
-            yield Asked(statement.text, (as_rows(rows),))
+            yield BoundStatement(statement.text, (as_rows(rows),))
             if write.may_be_noop:
                 continue
             least = len(rows) if write.changes_all else 1
             yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
-    def _bind(self, name: str, /, **params: object) -> Asked:
+    def _bind(self, name: str, /, **params: object) -> BoundStatement:
         statement = self._database.prepared[name]
-        return spelled(statement.text, statement.bind(params))
+        return bind_values(statement.text, statement.bind(params))
 
     def _was_committed(self) -> bool:
         """Return True if the last batch was committed. If not, ensure that it never can be.

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Any
 
-from tessera.core.limits import REMEMBERED_ROWS_MAX, ROWS_SENT_AHEAD
+from tessera.core.limits import CACHED_ROWS_MAX, ROWS_SENT_AHEAD
 from tessera.storage.hints import Read
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
@@ -120,7 +120,7 @@ class Batching:
             queued = self.enqueue(statement, key)
             self.flush()
             found = queued.rows[0] if queued.rows else None
-            if len(rows) >= REMEMBERED_ROWS_MAX:
+            if len(rows) >= CACHED_ROWS_MAX:
                 rows.clear()
             if found is not None:
                 rows[key] = found

@@ -10,7 +10,7 @@ import logging
 import psycopg
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US
+from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, SECOND_US
 from tessera.storage.postgres.connection import UnknownOutcome, connect
 from tessera.storage.postgres.database import Database
 
@@ -24,7 +24,7 @@ def committed(database: Database, writer: str, number: int) -> bool:
     Each transaction stores its number in the `marks` table, so this also works after a restart or failover.
     Raises `UnknownOutcome` if the database does not respond in time.
     """
-    until = database.runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
+    until = database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
     while True:
         try:
             connection, _ = connect(database.dsn)

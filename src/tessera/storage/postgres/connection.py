@@ -17,11 +17,11 @@ from psycopg.types.numeric import Int8Dumper
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import (
     CONNECT_SECONDS_MAX,
-    IDLE_LOOK_SECONDS_MAX,
-    IDLE_VERB_SECONDS_MAX,
+    DATABASE_WAIT_SECONDS_MAX,
+    IDLE_QUERY_SECONDS_MAX,
+    IDLE_WRITE_SECONDS_MAX,
     LOCK_SECONDS_MAX,
-    LOOK_STATEMENT_SECONDS_MAX,
-    PATIENCE_SECONDS_MAX,
+    QUERY_STATEMENT_SECONDS_MAX,
     STATEMENT_SECONDS_MAX,
 )
 from tessera.core.rows import Row
@@ -52,13 +52,13 @@ SESSION: Final = {
     **PLANS,
     "statement_timeout": f"{STATEMENT_SECONDS_MAX * 1_000}",
     # Limit how long a stalled process can hold locks.
-    "idle_in_transaction_session_timeout": f"{IDLE_VERB_SECONDS_MAX * 1_000}",
+    "idle_in_transaction_session_timeout": f"{IDLE_WRITE_SECONDS_MAX * 1_000}",
 }
 # Settings for read connections, whose queries may be long and scan whole tables.
 READ_SESSION: Final = {
     **_ALWAYS,
-    "statement_timeout": f"{LOOK_STATEMENT_SECONDS_MAX * 1_000}",
-    "idle_in_transaction_session_timeout": f"{IDLE_LOOK_SECONDS_MAX * 1_000}",
+    "statement_timeout": f"{QUERY_STATEMENT_SECONDS_MAX * 1_000}",
+    "idle_in_transaction_session_timeout": f"{IDLE_QUERY_SECONDS_MAX * 1_000}",
 }
 
 
@@ -98,7 +98,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
 
         A server that is merely slow still responds. One that does not is frozen or unreachable.
         """
-        if round(seconds / _POLL_SECONDS) % round(PATIENCE_SECONDS_MAX / _POLL_SECONDS):
+        if round(seconds / _POLL_SECONDS) % round(DATABASE_WAIT_SECONDS_MAX / _POLL_SECONDS):
             return
         try:
             psycopg.connect(self._conninfo).close()
@@ -238,7 +238,7 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
         connection.close()
         if error.sqlstate is None:
             raise _unreachable(dsn, error) from None
-        raise refusal_of(error) from error
+        raise translate_error(error) from error
     except TesseraError:
         connection.close()
         raise
@@ -258,7 +258,7 @@ def _session_of(connection: Connection) -> Session:
     if connection.info.backend_pid != session.process:
         rows += [connection.execute(sql, prepare=False).fetchone() for _ in range(_POOLER_PROBES)]
         if len(set(rows)) > 1:
-            raise Unavailable(LENT, definite=True)
+            raise Unavailable(POOLER_UNSUPPORTED, definite=True)
     return session
 
 
@@ -295,13 +295,13 @@ _CONFLICTS = (
     errors.UniqueViolation,
     errors.DivisionByZero,
 )
-LENT: Final = (
+POOLER_UNSUPPORTED: Final = (
     "a connection pooler in transaction mode is not supported: set pool_mode = session, or connect to the "
     "database directly"
 )
 _MESSAGES: dict[type[Exception], str] = {
-    errors.DuplicatePreparedStatement: LENT,
-    errors.InvalidSqlStatementName: LENT,
+    errors.DuplicatePreparedStatement: POOLER_UNSUPPORTED,
+    errors.InvalidSqlStatementName: POOLER_UNSUPPORTED,
     errors.LockNotAvailable: f"timed out on a row lock after {LOCK_SECONDS_MAX} seconds; try again",
     errors.QueryCanceled: "the database took too long; try again",
     errors.FeatureNotSupported: UPGRADED,  # a prepared statement's result columns changed
@@ -317,7 +317,7 @@ def conflict_of(error: Exception) -> Exception:
     return LostRace(type(error).__name__) if isinstance(error, _CONFLICTS) else error
 
 
-def refusal_of(error: Exception) -> TesseraError:
+def translate_error(error: Exception) -> TesseraError:
     """Convert an unexpected exception to the error that the caller sees. Nothing was changed."""
     if isinstance(error, psycopg.DataError) and _is_of_nul(error):
         return InvalidRequest("a string contains U+0000, which PostgreSQL cannot store: remove it")

@@ -9,13 +9,13 @@ from functools import cache
 
 import psycopg
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
+from tessera.core.runtime import Runtime
 from tessera.storage import catalogue, hints
 from tessera.storage.catalogue import Statement
 from tessera.storage.engine_metrics import EngineMetrics
-from tessera.storage.port import News
-from tessera.storage.postgres.connection import ENGINE, LENT, Connection, Dsn, Prepared, connect
+from tessera.storage.port import CommitSummary
+from tessera.storage.postgres.connection import ENGINE, POOLER_UNSUPPORTED, Connection, Dsn, Prepared, connect
 from tessera.storage.postgres.durability import Disk
 from tessera.storage.postgres.rows import Session
 from tessera.storage.remote_clock import Clock
@@ -63,7 +63,7 @@ class Database:
         self.disk = Disk(dsn, self.closing)
         self.meter = EngineMetrics()
         self.counted = SharedMetrics(self.meter)
-        self.watch: Callable[[News], None] | None = None
+        self.watch: Callable[[CommitSummary], None] | None = None
         self._spare: list[tuple[Connection, Session]] = [connect(dsn)]
         self.node = self._spare[0][1].name  # identifies this process's own notifications
         self._check_pooler()
@@ -83,7 +83,7 @@ class Database:
             if its_session.name == session.name:
                 # the server session outlives this client
                 connection.execute("select pg_advisory_unlock_all()")
-                raise Unavailable(LENT, definite=True)
+                raise Unavailable(POOLER_UNSUPPORTED, definite=True)
         except Unavailable:
             self.close()
             raise

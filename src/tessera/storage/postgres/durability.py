@@ -21,7 +21,7 @@ from contextlib import contextmanager
 import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import CLOSING_DISK_SECONDS_MAX, CONNECT_SECONDS_MAX, PATIENCE_SECONDS_MAX
+from tessera.core.limits import CLOSING_DISK_SECONDS_MAX, CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX
 from tessera.storage.postgres.connection import ENGINE, Connection, Dsn, Prepared, UnknownOutcome, connect
 from tessera.storage.postgres.rows import Opening, Reached
 from tessera.storage.postgres.statements import PendingResult, Pipeline
@@ -122,7 +122,7 @@ class Disk:
         database warns that the commit is on one disk only.
         """
         usual, ended_at = connection.on_silence, 0.0
-        patience = PATIENCE_SECONDS_MAX if seconds is None else seconds
+        patience = DATABASE_WAIT_SECONDS_MAX if seconds is None else seconds
 
         def on_silence(silent: float) -> None:
             nonlocal ended_at

@@ -9,10 +9,10 @@ from typing import Any
 
 import psycopg
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer
-from tessera.storage.port import News, NotThereYet, Verb
-from tessera.storage.postgres.connection import Dsn, Unreachable, may_be_starting, refusal_of
+from tessera.storage.port import CommitSummary, StoreStarting, Verb
+from tessera.storage.postgres.connection import Dsn, Unreachable, may_be_starting, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.migrate import migrate
@@ -30,7 +30,7 @@ def _opened(url: str, runtime: Runtime) -> Database:
     except BaseException as error:
         database.close()
         if isinstance(error, psycopg.Error):
-            raise refusal_of(error) from error
+            raise translate_error(error) from error
         raise
     return database
 
@@ -50,7 +50,7 @@ class _Backend:
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
         return partial(self._readers.read_until, self._readers.until(), query, *args)
 
-    def listen(self, callback: Callable[[News], None]) -> None:
+    def listen(self, callback: Callable[[CommitSummary], None]) -> None:
         self._database.watch = callback
         self._listener = Listener(self._database, callback)
 
@@ -74,13 +74,13 @@ class PostgresEngine(RemoteEngine):
 
 
 class PostgresLoopEngine(RemoteLoopEngine):
-    """The PostgreSQL engine for an event loop. Raises `NotThereYet` if the server may still be starting."""
+    """The PostgreSQL engine for an event loop. Raises `StoreStarting` if the server may still be starting."""
 
     def __init__(self, url: str, runtime: Runtime, loop: asyncio.AbstractEventLoop) -> None:
         try:
             self._database = _opened(url, runtime)
         except Unreachable as error:
             if may_be_starting(Dsn(url)):
-                raise NotThereYet(error.detail, definite=True, inside=error.inside) from error
+                raise StoreStarting(error.detail, definite=True, inside=error.inside) from error
             raise
         super().__init__(partial(_Backend, self._database), self._database.meter, loop)

@@ -14,8 +14,8 @@ from collections.abc import Callable
 import psycopg
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import IDLE_VERB_SECONDS_MAX, LISTEN_SECONDS, SECOND_US
-from tessera.storage.port import News
+from tessera.core.limits import IDLE_WRITE_SECONDS_MAX, LISTEN_SECONDS, SECOND_US
+from tessera.storage.port import CommitSummary
 from tessera.storage.postgres.connection import Connection, connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.notifications import EVERYTHING, decoded
@@ -30,7 +30,7 @@ class Listener:
     seconds. A transaction-mode pooler delivers no notifications, so behind one only that timer would remain.
     """
 
-    def __init__(self, database: Database, callback: Callable[[News], None]) -> None:
+    def __init__(self, database: Database, callback: Callable[[CommitSummary], None]) -> None:
         self._database = database
         self._callback = callback
         self._next_check = 0
@@ -91,7 +91,7 @@ class Listener:
         if now < self._next_check:
             return
         self._next_check = now + LISTEN_SECONDS * SECOND_US
-        silent: dict[str, object] = {"seconds": IDLE_VERB_SECONDS_MAX}
+        silent: dict[str, object] = {"seconds": IDLE_WRITE_SECONDS_MAX}
         ended = self._database.prepared["end_silent"].one(connection.execute, silent).value
         if ended:
             log.warning("terminated %d transactions of unresponsive nodes", ended)

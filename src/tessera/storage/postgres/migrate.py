@@ -15,8 +15,8 @@ from typing import Any, Final
 
 import psycopg
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
+from tessera.core.runtime import Runtime
 from tessera.storage.sqlite import migrate as migrate_files
 from tessera.storage.sqlite.migrate import Migration
 
@@ -37,8 +37,8 @@ PLANS: Final[dict[str, str]] = {
     "plan_cache_mode": "force_generic_plan",
     "jit": "off",
 }
-PART: Final = "a store is being moved to this database"
-MOVE_ON: Final = "run `tessera migrate-store` again to finish the move"
+MOVE_IN_PROGRESS: Final = "a store is being moved to this database"
+FINISH_MOVE_HINT: Final = "run `tessera migrate-store` again to finish the move"
 _BEGUN_WITH = 4  # the version of the first PostgreSQL migration
 _EARLIER = ("queue", "blobs", "feeds", "parks")  # the SQLite migrations that it includes
 
@@ -55,7 +55,7 @@ def migrate(
     with connection.transaction():
         if version_of(connection) == known[-1][0]:
             if whole and is_part(connection):
-                raise Unavailable(f"{PART}: {MOVE_ON}", definite=True)
+                raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
             return
         connection.execute("select pg_advisory_xact_lock(%s::int4, %s::int4)", (ADVISORY_CLASS, MIGRATING))
         # Later results wait for a synchronous commit, which covers this one too.

@@ -8,11 +8,11 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 
-from tessera.core.limits import NEWS_BYTES_MAX
+from tessera.core.limits import NOTIFY_BYTES_MAX
 from tessera.core.names import ENDING_EVENTS
-from tessera.storage.port import News
+from tessera.storage.port import CommitSummary
 
-EVERYTHING = News(foreign=True)  # anything may have changed
+EVERYTHING = CommitSummary(foreign=True)  # anything may have changed
 
 
 class Notice(Struct, frozen=True, omit_defaults=True):
@@ -24,19 +24,19 @@ class Notice(Struct, frozen=True, omit_defaults=True):
     everything: bool = False  # the details did not fit
 
 
-def encoded(news: News, node: str) -> str | None:
+def encoded(news: CommitSummary, node: str) -> str | None:
     """Return a payload within PostgreSQL's size limit, or None if there is nothing to report."""
     if not (news.ready or news.events):
         return None
     events = {(type_, task_id if type_ in ENDING_EVENTS else None) for type_, task_id in news.events}
     notice = Notice(node, sorted(news.ready), sorted(events, key=str))
     text = msgspec.json.encode(notice)
-    if len(text) > NEWS_BYTES_MAX:
+    if len(text) > NOTIFY_BYTES_MAX:
         text = msgspec.json.encode(Notice(node, everything=True))
     return text.decode()
 
 
-def decoded(text: str, node: str) -> News | None:
+def decoded(text: str, node: str) -> CommitSummary | None:
     """Decode a payload. Return None if `node` sent it itself."""
     try:
         notice = msgspec.json.decode(text, type=Notice)
@@ -44,4 +44,8 @@ def decoded(text: str, node: str) -> News | None:
         return EVERYTHING  # sent by another version
     if notice.node == node:
         return None
-    return EVERYTHING if notice.everything else News(ready=frozenset(notice.ready), events=notice.events)
+    return (
+        EVERYTHING
+        if notice.everything
+        else CommitSummary(ready=frozenset(notice.ready), events=notice.events)
+    )

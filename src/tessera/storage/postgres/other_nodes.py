@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.storage.postgres.connection import ENGINE, Dsn, Prepared, connect
 
 _GONE_SECONDS = 2  # time allowed for the server to close an exited process's connections

@@ -6,8 +6,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
+from tessera.core.runtime import Runtime
 from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import Dsn
 from tessera.storage.postgres.database import Database

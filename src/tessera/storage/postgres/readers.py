@@ -10,14 +10,20 @@ import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import (
+    DATABASE_WAIT_SECONDS_MAX,
     LOOK_SECONDS_MAX,
-    PATIENCE_SECONDS_MAX,
     READERS_MAX,
     SECOND_US,
-    WAITING_LOOK_SECONDS_MAX,
+    STANDBY_QUERY_SECONDS_MAX,
 )
 from tessera.storage.port import Verb
-from tessera.storage.postgres.connection import READ_SESSION, UnknownOutcome, connect, is_lost, refusal_of
+from tessera.storage.postgres.connection import (
+    READ_SESSION,
+    UnknownOutcome,
+    connect,
+    is_lost,
+    translate_error,
+)
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.durability import READ_NOT_REPLICATED
 from tessera.storage.postgres.statements import Pipeline
@@ -30,7 +36,7 @@ _PAUSE_SECONDS = 0.1
 class PostgresSnapshot(ReadOnly):
     """A read-only view of the store: one snapshot and one timestamp."""
 
-    __slots__ = ("_pipeline", "_prepared", "now", "opening", "settled", "wal_position", "writable")
+    __slots__ = ("_pipeline", "_prepared", "now", "opening", "overdue_processed", "wal_position", "writable")
 
     def __init__(self, database: Database, pipeline: Pipeline) -> None:
         self._prepared = database.prepared
@@ -42,7 +48,7 @@ class PostgresSnapshot(ReadOnly):
         self.opening = opening = queued.only()
         self.writable = not (database.disk.is_waiting or opening.unseen)
         self.now = database.clock.instant(opening.now, opening.last)
-        self.settled = 0
+        self.overdue_processed = 0
 
     def one(self, name: str, /, **params: object) -> Any:
         rows = self.all(name, **params)
@@ -68,7 +74,7 @@ class Readers:
 
     def until(self) -> int:
         """Return the deadline for a query that starts now, if the database is unreachable."""
-        return self._database.runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
+        return self._database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
 
     def read(self, query: Verb, *args: Any) -> Any:
         """Run a query, retrying after a lost connection. Raises `Unavailable` at the deadline."""
@@ -93,7 +99,7 @@ class Readers:
                 losses += lost  # always retry the first loss, even after the deadline
                 if not lost or not self._pause_for_retry(until, losses == 1):
                     log.log(logging.WARNING, "query failed: %s", type(error).__name__)
-                    raise refusal_of(error) from error
+                    raise translate_error(error) from error
             except Unavailable as rejection:
                 if pipeline is not None or not self._pause_for_retry(until):
                     log.log(logging.WARNING, "query failed: %s", rejection)
@@ -120,7 +126,7 @@ class Readers:
         """
         with self._changed:
             free = self._changed.wait_for(
-                lambda: self._open or self._slots or self._closed, timeout=PATIENCE_SECONDS_MAX
+                lambda: self._open or self._slots or self._closed, timeout=DATABASE_WAIT_SECONDS_MAX
             )
             if self._closed:
                 raise Unavailable("the store is closed", definite=True)
@@ -176,7 +182,7 @@ class Readers:
         disk = self._database.disk
         try:
             disk.await_durable(
-                pipeline, tx.wal_position, tx.opening, WAITING_LOOK_SECONDS_MAX if disk.is_waiting else None
+                pipeline, tx.wal_position, tx.opening, STANDBY_QUERY_SECONDS_MAX if disk.is_waiting else None
             )
         except UnknownOutcome:
             raise Unavailable(READ_NOT_REPLICATED, definite=True) from None

@@ -25,10 +25,10 @@ class PostgresTransaction(PendingTransaction):
         self._writer = writer
         self.renew(0)
 
-    def renew(self, settled: int) -> None:
+    def renew(self, overdue_processed: int) -> None:
         """Reset for the next operation or retry, with the writer's current timestamp."""
         self.now = self._writer.now
-        self.settled = settled
+        self.overdue_processed = overdue_processed
         self.wrote = False
 
     def one(self, name: str, /, **params: object) -> Any:
@@ -57,9 +57,9 @@ class PostgresTransaction(PendingTransaction):
         self.wrote = True
         self._writer.save_all(name, rows, must_change=False)
 
-    def count(self, queue: int, came_from: int | None, goes_to: int | None, tasks: int = 1) -> None:
+    def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         self._writer.missing.abort_if_any()
-        super().count(queue, came_from, goes_to, tasks)
+        super().count(queue, old_state, new_state, tasks)
 
     def event(
         self,
@@ -74,9 +74,9 @@ class PostgresTransaction(PendingTransaction):
         self._writer.missing.abort_if_any()
         super().event(type_name, queue, task_id, worker, fencing_token, key_id, data)
 
-    def pass_over(self, queue: int) -> None:
+    def skip_overdue(self, queue: int) -> None:
         self._writer.missing.abort_if_any()
-        super().pass_over(queue)
+        super().skip_overdue(queue)
 
     def after_commit(self, callback: Callable[[], None]) -> None:
         self._writer.missing.abort_if_any()
@@ -89,5 +89,5 @@ class PostgresTransaction(PendingTransaction):
         """Return True only if the queue's overdue work was skipped, since due times are not cached."""
         return queue in self.passed_over
 
-    def quiet_until(self, queue: int, at: int) -> None:
+    def nothing_due_before(self, queue: int, at: int) -> None:
         """Do nothing, since due times are not cached."""

@@ -12,15 +12,15 @@ from typing import Any, Final
 import psycopg
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.runtime import Runtime
 from tessera.storage import catalogue
 from tessera.storage.port import Verb
-from tessera.storage.postgres.connection import ENGINE, Dsn, Prepared, connect, refusal_of
+from tessera.storage.postgres.connection import ENGINE, Dsn, Prepared, connect, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, MOVING, migrate
 from tessera.storage.postgres.readers import Readers
-from tessera.storage.transfer_tables import DERIVED, MARK, WHOLE, Row, Table, after, tables
+from tessera.storage.transfer_tables import DERIVED, MARK, SMALL_TABLES, Row, Table, after, tables
 
 _APPLICATION_NAME: Final = "tessera migrate-store"
 _SESSION: Final = {
@@ -57,7 +57,7 @@ def translate_errors() -> Iterator[None]:
     except psycopg.errors.LockNotAvailable as error:
         raise _in_use() from error
     except psycopg.Error as error:
-        raise refusal_of(error) from error
+        raise translate_error(error) from error
 
 
 def _in_use() -> Unavailable:
@@ -171,7 +171,7 @@ class PostgresTarget(_Endpoint):
         empty.
         """
         for table in tables():
-            if table.name not in WHOLE:
+            if table.name not in SMALL_TABLES:
                 new = " where created_at is not null" if table.name == "buckets" else ""
                 if self._scalar(f"select exists (select from {table.name}{new})"):
                     raise InvalidRequest(
@@ -185,7 +185,7 @@ class PostgresTarget(_Endpoint):
 
     def clear(self) -> None:
         names = ", ".join(
-            [*(_storage_table(table) for table in tables() if table.name not in WHOLE), *DERIVED]
+            [*(_storage_table(table) for table in tables() if table.name not in SMALL_TABLES), *DERIVED]
         )
         with translate_errors():
             self.connection.execute(f"truncate {names}".encode())
@@ -208,7 +208,7 @@ class PostgresTarget(_Endpoint):
             rows = [(*row, 0) for row in rows]
         where = f"{_storage_table(table)} ({', '.join(columns)})"
         with translate_errors(), self.connection.transaction(), self.connection.cursor() as cursor:
-            if table.name in WHOLE:
+            if table.name in SMALL_TABLES:
                 kept = b" where name <> 'moving'" if table.name == "meta" else b""
                 cursor.execute(f"delete from {table.name}".encode() + kept)
             with cursor.copy(f"copy {where} from stdin".encode()) as copy:

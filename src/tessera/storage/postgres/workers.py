@@ -17,18 +17,18 @@ import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import (
-    CREW_VERBS_MANY,
-    CREW_VERBS_MAX,
+    CLAIM_RETRY_DELAYS_SECONDS,
+    DATABASE_WAIT_SECONDS_MAX,
     LATE_SECONDS,
-    LOOKS_AGAIN_SECONDS,
     LOST_RACES_MAX,
-    PATIENCE_SECONDS_MAX,
     POOL_THREADS_MAX,
+    POSTGRES_BACKLOG_THRESHOLD,
+    POSTGRES_BATCH_MAX,
     SECOND_US,
 )
 from tessera.storage.jobs import AGAIN, Job, name_of
 from tessera.storage.port import LostRace
-from tessera.storage.postgres.connection import Lost, UnknownOutcome, refusal_of
+from tessera.storage.postgres.connection import Lost, UnknownOutcome, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.remote_engine import Deliver
@@ -82,10 +82,10 @@ class WorkerPool:
             if self._closed:
                 raise Unavailable("the store is closed", definite=True)
             now = self._database.runtime.elapsed_us()
-            job.until = now + PATIENCE_SECONDS_MAX * SECOND_US
+            job.until = now + DATABASE_WAIT_SECONDS_MAX * SECOND_US
             self._queue.append(job)
             if self._has_standby:
-                if len(self._queue) == CREW_VERBS_MANY:
+                if len(self._queue) == POSTGRES_BACKLOG_THRESHOLD:
                     self._many.notify()
             elif self._idle:
                 self._changed.notify()
@@ -141,7 +141,7 @@ class WorkerPool:
             return
         try:
             self._deliver_except(blocked_claims, jobs)
-            for seconds in LOOKS_AGAIN_SECONDS:
+            for seconds in CLAIM_RETRY_DELAYS_SECONDS:
                 if not blocked_claims or self._database.closing.wait(seconds):
                     break
                 with self._changed:
@@ -183,7 +183,7 @@ class WorkerPool:
                 return []
             self._working += 1
             self._turn += 1
-            return [self._queue.popleft() for _ in range(min(len(self._queue), CREW_VERBS_MAX))]
+            return [self._queue.popleft() for _ in range(min(len(self._queue), POSTGRES_BATCH_MAX))]
 
     def _is_late(self) -> bool:
         """Wait briefly as the standby thread. Return True if the queue is stalled or long enough to need
@@ -196,7 +196,9 @@ class WorkerPool:
         in_time = self._many.wait(LATE_SECONDS)
         self._has_standby = False
         late = not in_time and turn == self._turn
-        return bool(self._queue) and (late or len(self._queue) >= CREW_VERBS_MANY or self._working == 0)
+        return bool(self._queue) and (
+            late or len(self._queue) >= POSTGRES_BACKLOG_THRESHOLD or self._working == 0
+        )
 
 
 def _cause_of(loss: Exception) -> Exception:
@@ -254,10 +256,10 @@ class Runner:
 
     def _run_alone(self, job: Job) -> None:
         """Run one job in its own transaction, retrying after a lost race or a lost connection."""
-        settled = job.settled if job.outcome is AGAIN else 0
+        overdue_processed = job.overdue_processed if job.outcome is AGAIN else 0
         runtime = self._database.runtime
         if job.until is None:
-            job.until = runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
+            job.until = runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
         if self._connect_error is not None and runtime.elapsed_us() >= job.until:
             job.outcome = self._connect_error
             return
@@ -266,11 +268,11 @@ class Runner:
             try:
                 job.outcome = AGAIN
                 while job.outcome is AGAIN:
-                    job.settled = settled
+                    job.overdue_processed = overdue_processed
                     self._writer.run([job])
                     # Only consecutive failures count, however many transactions the operation needs.
-                    settled, races, losses = job.settled, 0, 0
-                    job.until = runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
+                    overdue_processed, races, losses = job.overdue_processed, 0, 0
+                    job.until = runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
                 self._connect_error = None
                 return
             except LostRace as race:
@@ -286,7 +288,7 @@ class Runner:
                 return
             except (Lost, Unavailable) as failure:
                 self._connect_error = failure if isinstance(failure, Unavailable) else None
-                job.outcome = self._connect_error or refusal_of(_cause_of(failure))
+                job.outcome = self._connect_error or translate_error(_cause_of(failure))
                 losses += isinstance(failure, Lost)
                 first_loss = (
                     isinstance(failure, Lost) and losses == 1
@@ -299,7 +301,7 @@ class Runner:
                 job.outcome = rejection
                 return
             except Exception as error:
-                job.outcome = refusal_of(error)
+                job.outcome = translate_error(error)
                 level = logging.ERROR if type(job.outcome) is TesseraError else logging.WARNING
                 log.log(level, "operation %s failed", name_of(job.verb), exc_info=error)
                 return

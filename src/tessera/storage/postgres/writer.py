@@ -22,7 +22,7 @@ from psycopg.pq import TransactionStatus
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
-from tessera.core.limits import IDLE_VERB_SECONDS_MAX, RELOCKS_MAX, SECOND_US, SETTLES_PER_TURN_MAX
+from tessera.core.limits import IDLE_WRITE_SECONDS_MAX, OVERDUE_ROUNDS_MAX, RELOCKS_MAX, SECOND_US
 from tessera.core.states import STATES
 from tessera.storage.hints import Locks, Read
 from tessera.storage.jobs import AGAIN, Backlog, Job, name_of, run_grouped
@@ -185,7 +185,7 @@ class Writer(Batching):
         tx = self._transaction
         backlog, job.backlog = job.backlog, None
         tx.passed_over = set() if backlog is None else backlog.passed_over
-        for _ in range(SETTLES_PER_TURN_MAX):
+        for _ in range(OVERDUE_ROUNDS_MAX):
             if backlog is None or not backlog.steps:
                 try:
                     return self._locking(job, lambda: verb(tx, self.runtime, *args))
@@ -195,7 +195,7 @@ class Writer(Batching):
                 except TesseraError as rejection:
                     assert not tx.wrote, "an operation must not raise an error after its first write"
                     return rejection
-            job.settled += self._locking(job, partial(backlog.steps.popleft(), tx, self.runtime))
+            job.overdue_processed += self._locking(job, partial(backlog.steps.popleft(), tx, self.runtime))
         assert backlog is not None
         job.backlog, backlog.passed_over = backlog, tx.passed_over
         return AGAIN
@@ -208,7 +208,7 @@ class Writer(Batching):
         """
         tx = self._transaction
         for run in range(RELOCKS_MAX):
-            tx.renew(job.settled)
+            tx.renew(job.overdue_processed)
             self.missing = missing = MissingLocks(stop_early=run == 0)
             try:
                 outcome = step()
@@ -319,7 +319,7 @@ class Writer(Batching):
         """
         assert self.pipeline is not None
         try:
-            ended = self.pipeline.run(self.prepared("end_silent"), (IDLE_VERB_SECONDS_MAX,)).only().value
+            ended = self.pipeline.run(self.prepared("end_silent"), (IDLE_WRITE_SECONDS_MAX,)).only().value
         except psycopg.Error:
             self._drop()
             return False

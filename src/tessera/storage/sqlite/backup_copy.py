@@ -15,7 +15,7 @@ from tessera.core.limits import BACKUP_PAGES_PER_STEP
 from tessera.core.rows import Numbers
 from tessera.storage import catalogue, store_files
 from tessera.storage.sqlite import lock_holders
-from tessera.storage.sqlite.connection import connect_read_only, refusal_of
+from tessera.storage.sqlite.connection import connect_read_only, translate_error
 from tessera.storage.sqlite.lasting_locks import block_checkpoints, held
 from tessera.storage.sqlite.migrate import APPLICATION_ID
 
@@ -31,7 +31,7 @@ def refusals() -> Iterator[None]:
         with store_files.translate_os_errors():
             yield
     except apsw.Error as error:
-        mapped = refusal_of(error)
+        mapped = translate_error(error)
         if not isinstance(mapped, Unavailable):
             mapped = Unavailable(f"could not read or write the backup: {error}", definite=True)
         raise mapped from error
@@ -64,7 +64,7 @@ def copy(source: str, target: str, on_progress: Progress) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Outlived:
+class PreviousState:
     """The counters, last timestamp and revoked API keys of a store that a restore is about to replace."""
 
     highest: int = 0
@@ -77,17 +77,17 @@ class Target:
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self.outlived = Outlived()
+        self.previous = PreviousState()
         self.moved_aside: str | None = None
 
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Move the synced file to the store's path."""
-        store_files.refuse_taken(self.path)
+        store_files.require_absent(self.path)
         for suffix in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
             with suppress(FileNotFoundError):
                 os.unlink(self.path + suffix)
         reach("restore.placing")
-        store_files.put_in_place(new_file, self.path, replace=False)
+        store_files.move_into_place(new_file, self.path, replace=False)
 
 
 class LockedTarget(Target):
@@ -97,7 +97,7 @@ class LockedTarget(Target):
         super().__init__(path)
         self._connection = connection
         with suppress(apsw.SQLError, apsw.CorruptError):  # the store is from an older version, or damaged
-            self.outlived = _previous_state(connection)
+            self.previous = _previous_state(connection)
 
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Replace the store's contents atomically, in one transaction."""
@@ -129,7 +129,7 @@ class DamagedTarget(Target):
                 os.rename(self.path + suffix, aside + suffix)
         store_files.sync_directory_of(self.path)
         reach("restore.placing")
-        store_files.put_in_place(new_file, self.path, replace=True)
+        store_files.move_into_place(new_file, self.path, replace=True)
         self.moved_aside = aside
 
 
@@ -162,10 +162,10 @@ def _lock(connection: apsw.Connection, path: str) -> bool:
         ours = _is_store(connection) or not connection.execute("pragma schema_version").get
         connection.execute("commit")
     except apsw.BusyError as error:
-        raise Unavailable(_IN_USE.format(lock_holders.told_of(path)), definite=True) from error
+        raise Unavailable(_IN_USE.format(lock_holders.describe_others(path)), definite=True) from error
     except (apsw.NotADBError, apsw.CorruptError) as error:
         if lock_holders.held_by_others(path):
-            raise Unavailable(_IN_USE.format(lock_holders.told_of(path)), definite=True) from error
+            raise Unavailable(_IN_USE.format(lock_holders.describe_others(path)), definite=True) from error
         return False
     if not ours:
         raise Unavailable(_FOREIGN, definite=True)
@@ -178,9 +178,9 @@ def _is_store(connection: apsw.Connection) -> bool:
     return bool(connection.execute("pragma schema_version").get) and found == APPLICATION_ID
 
 
-def _previous_state(connection: apsw.Connection) -> Outlived:
+def _previous_state(connection: apsw.Connection) -> PreviousState:
     statements = catalogue.load()
     row: Any = connection.execute(statements["numbers"].text).fetchall()[0]
     numbers = Numbers(*row)
     revoked = connection.execute(statements["revoked_keys"].text).get
-    return Outlived(numbers.highest, numbers.last_instant, str(revoked))
+    return PreviousState(numbers.highest, numbers.last_instant, str(revoked))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import threading
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 
 
 class Clock:

@@ -90,7 +90,7 @@ def _use_wal(connection: apsw.Connection) -> None:
             connection.execute("rollback")
 
 
-def refusal_of(error: Exception) -> TesseraError:
+def translate_error(error: Exception) -> TesseraError:
     """Convert an unexpected exception to the error that the caller sees."""
     if isinstance(error, apsw.IOError):
         detail, definite = disk_state.describe_io_error(error)

@@ -77,7 +77,7 @@ def held_by_others(path: str) -> bool:
     return found.unnamed or bool(found.present - {os.getpid()})
 
 
-def told_of(path: str) -> str:
+def describe_others(path: str) -> str:
     """Return a message suffix that lists the other processes using the store, or an empty string."""
     pids = sorted(holders(path).present - {os.getpid()})
     return f" (open in process {', '.join(map(str, pids))})" if pids else ""

@@ -30,12 +30,18 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
-from tessera.core.limits import BATCH_VERBS_MAX, BUSY_SECONDS_MAX, CLAIMS_PER_TURN_MAX, READERS_MAX, SECOND_US
+from tessera.core.limits import (
+    BATCH_OPERATIONS_MAX,
+    BUSY_SECONDS_MAX,
+    CLAIMS_PER_TURN_MAX,
+    READERS_MAX,
+    SECOND_US,
+)
+from tessera.core.runtime import Runtime
 from tessera.storage.forks import USED_BY_PARENT, forbid_reopen, register_fork_hooks
 from tessera.storage.jobs import AGAIN, Job, answer, resolve
-from tessera.storage.port import News, Verb
+from tessera.storage.port import CommitSummary, Verb
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.connection import Busy
 from tessera.storage.sqlite.readers import Readers
@@ -53,7 +59,7 @@ SWITCH_SECONDS = 0.0002
 
 
 class LoopEngine:
-    """A SQLite `EngineOnLoop`. Call its methods only from the loop's thread."""
+    """A SQLite `AsyncEngine`. Call its methods only from the loop's thread."""
 
     def __init__(self, path: str, runtime: Runtime, loop: asyncio.AbstractEventLoop) -> None:
         self._writer = Writer(path, runtime, on_loop=True)
@@ -91,7 +97,7 @@ class LoopEngine:
             then(Unavailable(self._closed_reason, definite=True))
             return
         job = Job(verb, args, then)
-        if job.presses and not self._ran_urgent and self._is_disk_fast:
+        if job.urgent and not self._ran_urgent and self._is_disk_fast:
             self._run_immediately(job)
         else:
             self._queue_of(job).append(job)
@@ -109,7 +115,7 @@ class LoopEngine:
             return future
         return self._loop.run_in_executor(self._pool, work)
 
-    def watch(self, callback: Callable[[News], None]) -> None:
+    def watch(self, callback: Callable[[CommitSummary], None]) -> None:
         """Register a callback to run on the loop after each commit that changed something."""
         self._writer.watch = callback
 
@@ -175,7 +181,7 @@ class LoopEngine:
                 self._plan_turn()  # let the loop read new requests first
                 return
             self._flush()
-        elif len(self._batch) >= BATCH_VERBS_MAX:  # bound the transaction's size
+        elif len(self._batch) >= BATCH_OPERATIONS_MAX:  # bound the transaction's size
             self._commit()
         self._deliver_synced()
         if left := self._queue or self._low_priority:
@@ -190,7 +196,7 @@ class LoopEngine:
         return (
             self._is_disk_fast
             and before + 1 < len(self._batch) < GATHER_VERBS_MAX
-            and not any(job.presses for job in self._batch[before:])
+            and not any(job.urgent for job in self._batch[before:])
         )
 
     def _run_immediately(self, job: Job) -> None:
@@ -204,17 +210,17 @@ class LoopEngine:
         answer(jobs)
 
     def _queue_of(self, job: Job) -> deque[Job]:
-        return self._low_priority if job.patient else self._queue
+        return self._low_priority if job.low_priority else self._queue
 
     def _run_queued(self, number: int) -> None:
         """Run up to `number` queued operations, at most one transaction's worth.
 
         A quarter of the slots is reserved for low-priority operations, so that they cannot starve.
         """
-        number = min(number, BATCH_VERBS_MAX)
-        patient = min(len(self._low_priority), max(number - len(self._queue), number // 4))
-        jobs = [self._queue.popleft() for _ in range(min(number - patient, len(self._queue)))]
-        jobs += [self._low_priority.popleft() for _ in range(patient)]
+        number = min(number, BATCH_OPERATIONS_MAX)
+        low_priority = min(len(self._low_priority), max(number - len(self._queue), number // 4))
+        jobs = [self._queue.popleft() for _ in range(min(number - low_priority, len(self._queue)))]
+        jobs += [self._low_priority.popleft() for _ in range(low_priority)]
         if not jobs:
             return
         try:

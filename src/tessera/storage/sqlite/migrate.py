@@ -16,8 +16,8 @@ from pathlib import Path
 
 import apsw
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
+from tessera.core.runtime import Runtime
 
 APPLICATION_ID = 0x54455353  # "TESS", stored in the file header
 SCHEMA = Path(__file__).parents[1] / "schema.sql"

@@ -9,7 +9,7 @@ from typing import Any
 
 import apsw
 
-from tessera.core.limits import REMEMBERED_ROWS_MAX
+from tessera.core.limits import CACHED_ROWS_MAX
 from tessera.storage import catalogue
 from tessera.storage.catalogue import Statement
 
@@ -96,7 +96,7 @@ class Remembered(Prepared):
         found = self.rows.get(key)
         if found is None:
             found = super().one(params)
-            if len(self.rows) >= REMEMBERED_ROWS_MAX:
+            if len(self.rows) >= CACHED_ROWS_MAX:
                 self.rows.clear()
             if found is not None:
                 self.rows[key] = found
@@ -107,7 +107,7 @@ class Remembered(Prepared):
         found: list[Any] | None = self.rows.get(key)
         if found is None:
             found = super().all(params)
-            if len(self.rows) >= REMEMBERED_ROWS_MAX:
+            if len(self.rows) >= CACHED_ROWS_MAX:
                 self.rows.clear()
             self.rows[key] = found
         return found

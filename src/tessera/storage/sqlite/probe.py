@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from tessera.storage import catalogue, disk_state, store_files
 from tessera.storage.sqlite import lock_holders
-from tessera.storage.sqlite.connection import connect_read_only, refusal_of
+from tessera.storage.sqlite.connection import connect_read_only, translate_error
 from tessera.storage.sqlite.lock_holders import Holders
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrations
 
@@ -62,7 +62,7 @@ class Facts(Struct, frozen=True):
 
 def probe(path: str, timeout_ms: int) -> Facts:
     """Inspect the store at `path`, waiting up to `timeout_ms` milliseconds for its write lock."""
-    directory = store_files.folder_of(path)
+    directory = store_files.directory_of(path)
     facts: dict[str, Any] = {
         "exists": os.path.lexists(path),
         "is_file": os.path.isfile(path),
@@ -102,7 +102,7 @@ def _inspect(path: str, timeout_ms: int | None) -> dict[str, object]:
         if found["is_store"] and timeout_ms is not None:
             found["locked"] = _locked(path, timeout_ms)
     except apsw.Error as error:
-        found["refusal"] = refusal_of(error).detail
+        found["refusal"] = translate_error(error).detail
         found["is_unreadable"] = isinstance(error, apsw.NotADBError | apsw.CorruptError)
     return found
 
@@ -139,7 +139,7 @@ def network_of(directory: Path, table: Path = MOUNTS) -> str | None:
 def free_bytes(path: str) -> int | None:
     """Return the bytes available on the store's disk, or None if that is unknown."""
     try:
-        room = os.statvfs(store_files.folder_of(path))
+        room = os.statvfs(store_files.directory_of(path))
     except OSError:
         return None
     return room.f_bavail * room.f_frsize

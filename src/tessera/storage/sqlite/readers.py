@@ -11,14 +11,14 @@ from typing import Any
 
 import apsw
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import LOOK_SECONDS_MAX, LOST_RACES_MAX, READERS_MAX
 from tessera.core.loggers import logger
+from tessera.core.runtime import Runtime
 from tessera.storage.port import Verb
 from tessera.storage.read_only import ReadOnly
 from tessera.storage.sqlite.clock import Clock
-from tessera.storage.sqlite.connection import connect, connect_read_only, refusal_of
+from tessera.storage.sqlite.connection import connect, connect_read_only, translate_error
 from tessera.storage.sqlite.lasting_locks import block_checkpoints, has_read_mark, wal_position
 from tessera.storage.sqlite.migrate import upgraded
 from tessera.storage.sqlite.prepared_statements import Prepared, prepare
@@ -30,12 +30,12 @@ log = logger("tessera.storage")
 class SqliteSnapshot(ReadOnly):
     """A read-only view of the store: one snapshot and one timestamp."""
 
-    __slots__ = ("_prepared", "now", "settled", "writable")
+    __slots__ = ("_prepared", "now", "overdue_processed", "writable")
 
     def __init__(self, prepared: dict[str, Prepared], now: int, *, writable: bool = True) -> None:
         self._prepared = prepared
         self.now = now
-        self.settled = 0
+        self.overdue_processed = 0
         self.writable = writable
 
     def one(self, name: str, /, **params: object) -> Any:
@@ -122,7 +122,7 @@ class Reader:
         return before != after and not wal_position(before).holds(wal_position(after))
 
 
-def look_at_file(path: str, runtime: Runtime, query: Verb, *args: Any) -> Any:
+def query_file(path: str, runtime: Runtime, query: Verb, *args: Any) -> Any:
     """Run a query on a store file that no engine has open, without changing the file."""
     try:
         connection = connect_read_only(path)
@@ -136,7 +136,7 @@ def look_at_file(path: str, runtime: Runtime, query: Verb, *args: Any) -> Any:
         finally:
             connection.close(True)
     except apsw.Error as error:
-        raise refusal_of(error) from error
+        raise translate_error(error) from error
 
 
 class Readers:
@@ -168,7 +168,7 @@ class Readers:
                 raise
             if isinstance(error, apsw.CorruptError):
                 log.error("a query found a damaged page in the store's file: %s", error)
-            raise refusal_of(error) from error
+            raise translate_error(error) from error
         finally:
             if reader is not None:
                 self._idle.append(reader)

@@ -7,7 +7,7 @@ from tessera.core.limits import LOST_RACES_MAX
 from tessera.core.loggers import logger
 from tessera.storage.jobs import AGAIN, Job, name_of
 from tessera.storage.port import LostRace
-from tessera.storage.sqlite.connection import refusal_of
+from tessera.storage.sqlite.connection import translate_error
 from tessera.storage.sqlite.migrate import upgraded
 from tessera.storage.sqlite.writer import Writer
 
@@ -19,17 +19,17 @@ def run_alone(writer: Writer, job: Job) -> None:
 
     Any error becomes the job's outcome, so that one failing operation cannot affect others.
     """
-    settled = job.settled if job.outcome is AGAIN else 0
+    overdue_processed = job.overdue_processed if job.outcome is AGAIN else 0
     races = 0
     while races < LOST_RACES_MAX:
         try:
             job.outcome = AGAIN
             while job.outcome is AGAIN:
-                job.settled = settled
+                job.overdue_processed = overdue_processed
                 writer.begin()
                 writer.attempt([job])
                 job.number = writer.commit()
-                settled, races = job.settled, 0  # only consecutive failures count
+                overdue_processed, races = job.overdue_processed, 0  # only consecutive failures count
         except LostRace:
             races += 1
             writer.rollback()
@@ -42,7 +42,7 @@ def run_alone(writer: Writer, job: Job) -> None:
             return
         except Exception as error:
             writer.rollback()
-            job.outcome = upgraded(writer.connection) or refusal_of(error)
+            job.outcome = upgraded(writer.connection) or translate_error(error)
             name = name_of(job.verb)
             if type(job.outcome) is TesseraError:
                 log.exception("operation %s failed", name)

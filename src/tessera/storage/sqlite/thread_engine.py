@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import FILES_LOOK_SECONDS, LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
+from tessera.core.limits import FILES_CHECK_SECONDS, LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.storage.forks import USED_BY_PARENT, abandon, forbid_reopen, register_fork_hooks
 from tessera.storage.jobs import AGAIN, Job
 from tessera.storage.port import Answer, Verb
@@ -133,7 +133,7 @@ class DirectEngine:
         µs.
         """
         now_us = self._elapsed_us()
-        if now_us - self._checked_us >= FILES_LOOK_SECONDS * SECOND_US:
+        if now_us - self._checked_us >= FILES_CHECK_SECONDS * SECOND_US:
             with translate_os_errors():
                 lost = self._files.are_replaced()
             if lost:

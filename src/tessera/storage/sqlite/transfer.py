@@ -13,8 +13,8 @@ from typing import Any, Final
 import apsw
 
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.runtime import Runtime
 from tessera.storage import catalogue, store_files
 from tessera.storage.port import Verb
 from tessera.storage.sqlite import lock_holders
@@ -22,7 +22,7 @@ from tessera.storage.sqlite.clock import Clock
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrate
 from tessera.storage.sqlite.prepared_statements import prepare
 from tessera.storage.sqlite.readers import SqliteSnapshot
-from tessera.storage.transfer_tables import MARK, WHOLE, Row, Table, after
+from tessera.storage.transfer_tables import MARK, SMALL_TABLES, Row, Table, after
 
 ENDING: Final = ".moving"  # the file name suffix until the copy is complete
 
@@ -38,7 +38,7 @@ class _Endpoint:
             self.connection.execute("commit")
         except apsw.BusyError as error:
             self.connection.close(True)
-            raise Unavailable(in_use.format(lock_holders.told_of(path)), definite=True) from error
+            raise Unavailable(in_use.format(lock_holders.describe_others(path)), definite=True) from error
         except BaseException:
             self.connection.close(True)
             raise
@@ -94,8 +94,8 @@ class SqliteTarget(_Endpoint):
         self._temp_path = path + ENDING
         if os.path.lexists(path):
             raise InvalidRequest(f"{path} already exists: a store can only be moved to a new file")
-        if not store_files.folder_of(path).is_dir():
-            raise InvalidRequest(f"directory {store_files.folder_of(path)} does not exist")
+        if not store_files.directory_of(path).is_dir():
+            raise InvalidRequest(f"directory {store_files.directory_of(path)} does not exist")
         self._open()
 
     def _open(self) -> None:
@@ -139,7 +139,7 @@ class SqliteTarget(_Endpoint):
     def put(self, table: Table, rows: Iterable[Row]) -> None:
         placeholders = ", ".join("?" * len(table.columns))
         with self.connection:
-            if table.name in WHOLE:
+            if table.name in SMALL_TABLES:
                 kept = "where name <> ?" if table.name == "meta" else "where ?1 = ?1"
                 self.connection.execute(f"delete from {table.name} {kept}", (MARK,))
             self.connection.executemany(f"insert into {table.name} values ({placeholders})", rows)
@@ -174,6 +174,6 @@ class SqliteTarget(_Endpoint):
         for suffix in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
             with suppress(FileNotFoundError):
                 os.unlink(self._path + suffix)
-        store_files.put_in_place(self._temp_path, self._path, replace=False)
+        store_files.move_into_place(self._temp_path, self._path, replace=False)
         with suppress(FileNotFoundError):
             os.unlink(self._temp_path)

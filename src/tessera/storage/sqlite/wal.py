@@ -13,9 +13,9 @@ import threading
 from pathlib import Path
 
 from tessera.core import disk_sync
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.loggers import logger
+from tessera.core.runtime import Runtime
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.sqlite.lasting_locks import opened
 

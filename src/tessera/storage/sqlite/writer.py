@@ -14,18 +14,18 @@ from typing import Any, Final
 
 import apsw
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import BUSY_SECONDS_MAX, SETTLES_PER_TURN_MAX
+from tessera.core.limits import BUSY_SECONDS_MAX, OVERDUE_ROUNDS_MAX
 from tessera.core.loggers import logger
+from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.storage.disk_state import Disk
 from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
 from tessera.storage.pending import EVENT_FIELDS, Pending, PendingTransaction
-from tessera.storage.port import LostRace, News, Overdue, Verb
+from tessera.storage.port import CommitSummary, LostRace, Overdue, Verb
 from tessera.storage.sqlite.checkpoints import AfterCommits
 from tessera.storage.sqlite.clock import Clock
-from tessera.storage.sqlite.connection import HELD, Busy, connect, refusal_of
+from tessera.storage.sqlite.connection import HELD, Busy, connect, translate_error
 from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, release_locks
 from tessera.storage.sqlite.migrate import migrate
 from tessera.storage.sqlite.prepared_statements import Remembered, prepare
@@ -49,10 +49,10 @@ class SqliteTransaction(PendingTransaction):
         self._changes = writer.connection.changes
         self.renew(0)
 
-    def renew(self, settled: int) -> None:
+    def renew(self, overdue_processed: int) -> None:
         """Reset for the next operation, with a new timestamp. This is cheaper than creating an object."""
         self.now = self._writer.clock.instant()
-        self.settled = settled
+        self.overdue_processed = overdue_processed
         self.wrote = False
 
     def one(self, name: str, /, **params: object) -> Any:
@@ -97,7 +97,7 @@ class SqliteTransaction(PendingTransaction):
     def quiet(self, queue: int) -> bool:
         return self.now < self._writer.alarms.get(queue, 0) or queue in self.passed_over
 
-    def quiet_until(self, queue: int, at: int) -> None:
+    def nothing_due_before(self, queue: int, at: int) -> None:
         self._writer.alarms[queue] = at
 
 
@@ -122,14 +122,14 @@ class Writer:
             self.execute, self.execute_all = cursor.execute, cursor.executemany
             self.prepared = prepare(self.connection, cursor, remember=True)
         except apsw.Error as error:
-            raise refusal_of(error) from error
+            raise translate_error(error) from error
         self._change_counts = self.prepared["change_counts"].text_for(*STATES, "queue")
         self._append_event = self.prepared["append_event"].text_for(*EVENT_FIELDS)
         self._append_events = self._append_event + f",({','.join('?' * len(EVENT_FIELDS))})" * (
             _EVENTS_PER_INSERT - 1
         )
         self.pending = Pending()
-        self.watch: Callable[[News], None] | None = None
+        self.watch: Callable[[CommitSummary], None] | None = None
         self._foreign = False  # another process has written since the last notification
         self.alarms: dict[int, int] = {}  # queue -> nothing is due before this time; absent if unknown
         self.open = False
@@ -162,7 +162,7 @@ class Writer:
         except apsw.Error as error:
             self.rollback()
             log.warning("could not begin a transaction: %s", error)
-            raise refusal_of(error) from error
+            raise translate_error(error) from error
 
     def attempt(self, jobs: list[Job]) -> None:
         """Run jobs in the open transaction and set their outcomes.
@@ -179,9 +179,9 @@ class Writer:
         if (backlog := job.backlog) is not None:
             job.backlog = None
             tx.passed_over.update(backlog.passed_over)
-        for _ in range(SETTLES_PER_TURN_MAX):
+        for _ in range(OVERDUE_ROUNDS_MAX):
             if backlog is None or not backlog.steps:
-                tx.renew(job.settled)
+                tx.renew(job.overdue_processed)
                 try:
                     return verb(tx, self.runtime, *args)
                 except Overdue as overdue:
@@ -190,8 +190,8 @@ class Writer:
                 except TesseraError as rejection:
                     assert not tx.wrote, "an operation must not raise an error after its first write"
                     return rejection
-            tx.renew(job.settled)
-            job.settled += backlog.steps.popleft()(tx, self.runtime)
+            tx.renew(job.overdue_processed)
+            job.overdue_processed += backlog.steps.popleft()(tx, self.runtime)
         assert backlog is not None
         job.backlog, backlog.passed_over = backlog, set(tx.passed_over)
         return AGAIN

@@ -11,7 +11,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.temporary_folders import Scratch
+from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.swarm import commit_check, editable_installs, strays, worktrees
 from tessera.swarm.live import listing
 from tessera.swarm.live.activity import Activity, LiveProgram, Setup
@@ -55,7 +55,7 @@ class LiveSession:
         self._settings = settings
         self.worker = worker
         self._worktrees = worktrees.Worktrees(repository, settings.say)
-        self._scratch = Scratch(FOLDERS)
+        self._scratch = TemporaryDirectory(FOLDERS)
         self.scratch = self._scratch.path
         self.terminal = Terminal(self.scratch, settings.runtime)
         self._setup = Setup(
@@ -143,6 +143,6 @@ class LiveSession:
         inbox = INBOXES[self._settings.name]
         known = self._found and self._found.pid  # tried first: each one's parents take a while to look up
         for session in sorted(inbox.find([inbox.home_of(os.environ)]), key=lambda one: one.pid != known):
-            if not session.trouble and self.terminal.pid in running_programs.line(session.pid):
+            if not session.trouble and self.terminal.pid in running_programs.ancestry(session.pid):
                 return session
         return None

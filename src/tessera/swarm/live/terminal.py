@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest
-from tessera.core.process_group import Leash
+from tessera.core.process_group import Watchdog
+from tessera.core.runtime import Runtime
 from tessera.wake.processes import started
 
 LOOK_SECONDS: Final = 0.05
@@ -36,7 +36,7 @@ class Terminal:
         self._folder = folder
         self._quit = folder / "quit"
         self._runtime = runtime
-        self._running: tuple[subprocess.Popen[bytes], Leash] | None = None
+        self._running: tuple[subprocess.Popen[bytes], Watchdog] | None = None
         self.pid = 0  # of the shell that waits for the program
         self._started: str | None = None
 
@@ -49,7 +49,7 @@ class Terminal:
         )
         self._quit.unlink(missing_ok=True)
         self.socket.unlink(missing_ok=True)
-        leash = Leash()
+        leash = Watchdog()
         server = subprocess.Popen(  # noqa: S603
             ["tmux", "-u", "-D", "-S", str(self.socket), "-f", str(settings)],  # noqa: S607
             cwd=cwd,
@@ -95,7 +95,7 @@ class Terminal:
         """End the server, which hangs up on the program."""
         if self._running is not None:
             (server, leash), self._running = self._running, None
-            leash.let_go()
+            leash.stop_watching()
             server.terminate()
             server.wait()
 

@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.wake import foreground, states
 from tessera.wake.deliveries import Delivery
 from tessera.wake.endpoints import screen_analysis

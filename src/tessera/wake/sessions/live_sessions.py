@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.wake.delay_reasons import explained
 from tessera.wake.gita_registry import Registry
 from tessera.wake.sessions import binding, running_programs
@@ -150,7 +150,7 @@ class LiveSessions:
                 sessions |= {session.name: session for session in found}
             except Exception:  # Keep discovering the other programs' sessions.
                 log.exception("failed to discover %s sessions", name)
-        return [(session, running_programs.line(session.pid)) for session in sessions.values()]
+        return [(session, running_programs.ancestry(session.pid)) for session in sessions.values()]
 
     def _with_repositories(self, found: Iterable[tuple[Session, tuple[int, ...]]]) -> list[Found]:
         return [Found(session, self._repository(session.folder), ancestry) for session, ancestry in found]

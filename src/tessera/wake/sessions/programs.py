@@ -14,4 +14,4 @@ PROGRAMS: Final[Mapping[str, Program]] = {
     opencode.PROGRAM: opencode,
 }
 # The version of each program that delivery was tested with, as shown by `wake doctor`.
-TRIED: Final[Mapping[str, str]] = {"claude": "2.1.357", "codex": "0.177.3", "opencode": "1.19.5"}
+TESTED_VERSIONS: Final[Mapping[str, str]] = {"claude": "2.1.357", "codex": "0.177.3", "opencode": "1.19.5"}

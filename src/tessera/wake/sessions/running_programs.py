@@ -89,7 +89,7 @@ def environment(process: psutil.Process) -> dict[str, str]:
     return {}
 
 
-def line(pid: int) -> tuple[int, ...]:
+def ancestry(pid: int) -> tuple[int, ...]:
     """Return the PIDs of a process and its ancestors, nearest first."""
     with suppress(psutil.Error):
         return (pid, *(parent.pid for parent in psutil.Process(pid).parents()))

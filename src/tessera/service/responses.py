@@ -10,7 +10,7 @@ import msgspec
 
 from tessera import models
 from tessera.core.errors import RangeNotSatisfiable, RateLimited, TesseraError, Unauthorized, Unavailable
-from tessera.core.limits import OTHER_BRIEFS_TOLD_MAX
+from tessera.core.limits import OTHER_BRIEFS_LISTED_MAX
 from tessera.core.names import OTHER_BRIEFS
 from tessera.surface import Row
 
@@ -86,7 +86,7 @@ class Response:
         return headers
 
 
-def answered(row: Row, result: Any) -> Response:
+def from_result(row: Row, result: Any) -> Response:
     """Build the response for an operation's result. An empty claim becomes 204 with `Retry-After`."""
     if type(result) is row.answer and not isinstance(result, REPLAYED_RESULTS):  # the common case
         return Response(row.status, PLAIN, _encode(result))
@@ -97,7 +97,7 @@ def answered(row: Row, result: Any) -> Response:
     if isinstance(result, models.EnqueuedElsewise):
         headers = [*PLAIN, (OTHER_BRIEFS.encode(), b"0")]
     elif isinstance(result, models.EnqueuedBatchElsewise):
-        indexes = ",".join(map(str, result.other_briefs[:OTHER_BRIEFS_TOLD_MAX]))
+        indexes = ",".join(map(str, result.other_briefs[:OTHER_BRIEFS_LISTED_MAX]))
         headers = [*PLAIN, (OTHER_BRIEFS.encode(), indexes.encode())]
         result = models.EnqueuedBatch(task_ids=result.task_ids)
     return Response(status, headers, _encode(result))

@@ -7,17 +7,17 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from tessera.core.limits import OUTSIDE_AT_ONCE
+from tessera.core.limits import NETWORK_THREADS
 from tessera.storage.operations import Answer, Operation, PauseStep, ReadStep, Step, TakeBytes, VerbStep
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.port import AsyncEngine
 
 # A separate pool, so that slow network calls do not delay queries. Threads start on demand.
-_OUTSIDE = ThreadPoolExecutor(OUTSIDE_AT_ONCE, thread_name_prefix="tessera-outside")
+_OUTSIDE = ThreadPoolExecutor(NETWORK_THREADS, thread_name_prefix="tessera-outside")
 
 
-async def carry_out_on_loop(
+async def run_steps_async(
     operation: Operation[Answer],
-    engine: EngineOnLoop,
+    engine: AsyncEngine,
     caller: object,
     take: Callable[[], Awaitable[Any]] | None = None,
 ) -> Answer:

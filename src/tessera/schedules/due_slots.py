@@ -17,14 +17,14 @@ from msgspec.structs import replace
 
 from tessera.access.grants import OWNER, Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.limits import DUE_PER_SETTLE_MAX, MISSED_SLOTS_MAX
+from tessera.core.limits import MISSED_SLOTS_MAX, OVERDUE_BATCH_MAX
 from tessera.core.models import decode
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.timestamps import rfc3339
 from tessera.queue import enqueue, removed_tasks, tasks
-from tessera.queue.cancel import Cancellation, carry_out, plan_cancellation
+from tessera.queue.cancel import Cancellation, plan_cancellation, write_cancellation
 from tessera.queue.enqueue import NewTasks
 from tessera.queue.models import TaskSpec
 from tessera.queue.rows import TaskRow
@@ -44,12 +44,12 @@ def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
         queue=queue,
         now=now,
         ahead=now + LATE_US,
-        limit=DUE_PER_SETTLE_MAX,
+        limit=OVERDUE_BATCH_MAX,
         chars=_PAGE_CHARS_MAX,
     )
     page: list[Slots] = []
     invalid: list[tuple[ScheduleRow, InvalidRequest]] = []
-    room = DUE_PER_SETTLE_MAX
+    room = OVERDUE_BATCH_MAX
     for row in due:
         try:
             times = checked(times_of(row))
@@ -126,8 +126,8 @@ class Plan(Struct, frozen=True):
             # Each root has its own reason. Shared changes are written last.
             for root in self.cancelled.roots:
                 alone = replace(self.cancelled, roots=[root], waiters=[], running={})
-                carry_out(tx, alone, f"replaced by {successors[root.serial]}", caller.key_id)
-            carry_out(tx, replace(self.cancelled, roots=[]), "", caller.key_id)
+                write_cancellation(tx, alone, f"replaced by {successors[root.serial]}", caller.key_id)
+            write_cancellation(tx, replace(self.cancelled, roots=[]), "", caller.key_id)
         enqueue.add(tx, caller, self.new)
         for outcome in self.outcomes:
             if outcome.skipped:
@@ -213,7 +213,7 @@ def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
         entry.name: entry.task_id
         for entry in tx.all("unfinished_of_schedules", schedules=json_text(previous))
     }
-    found = tasks.each_known(tx, list(newest.values())) if newest else {}
+    found = tasks.tasks_by_id(tx, list(newest.values())) if newest else {}
     return {
         name: task
         for name, task_id in newest.items()

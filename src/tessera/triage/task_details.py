@@ -6,22 +6,22 @@ from msgspec import Struct
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.core.states import FAILED
 from tessera.lineage.lineages import successors
 from tessera.lineage.links import has_dead_waiter
 from tessera.queue import handover, tasks
 from tessera.queue.models import Progress, TaskRef
 from tessera.storage.port import Transaction
-from tessera.triage.finding import titles
 from tessera.triage.rows import FamilyCosts
+from tessera.triage.search import titles
 
 
 class About(Struct, frozen=True):
     """A task's title, latest successor, costs including descendants, and progress."""
 
     title: str
-    goes_on: str | None
+    successor_id: str | None
     costs: FamilyCosts
     progress: Progress | None
     died_downstream: bool  # whether a parent or dependent died without its result and was not requeued
@@ -29,11 +29,11 @@ class About(Struct, frozen=True):
 
 def about(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> About:
     """Return the extra details of a task in a queue that the caller can read."""
-    task = tasks.known(tx, caller, request.task_id)
-    grants.covers_queue(caller, tasks.queue_of(tx, task).name)
+    task = tasks.get_task(tx, caller, request.task_id)
+    grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
     return About(
         title=titles(tx, caller, [task]).get(task.serial, ""),
-        goes_on=successors(tx, [task]).get(task.serial),
+        successor_id=successors(tx, [task]).get(task.serial),
         costs=tx.one("costs_of_family", serial=task.serial),
         progress=handover.progress(tx.one("progress_of", serial=task.serial)),
         died_downstream=task.state in FAILED and has_dead_waiter(tx, task),

@@ -69,7 +69,7 @@ def won(store: Tessera, queue: str = "drafts", agent: str = "agt_ann", **more: A
 
 def file_of(store: Tessera) -> apsw.Connection:
     """Open a direct connection to the store's database file."""
-    return apsw.Connection(store._door._engine._writer.connection.filename)
+    return apsw.Connection(store._transport._engine._writer.connection.filename)
 
 
 def messages(store: Tessera) -> list[LiteClaim]:
@@ -110,7 +110,7 @@ class Steps:
     """An operation that is advanced one step at a time, so that tests can interleave others."""
 
     def __init__(self, store: Tessera, act: Operation[Any], caller: Any = OWNER) -> None:
-        self._engine, self._act, self._caller = store._door._engine, act, caller
+        self._engine, self._act, self._caller = store._transport._engine, act, caller
         self.answer: Any = None
         self.over = False
         self.taken: list[str] = []

@@ -13,7 +13,7 @@ from tessera.core.timestamps import rfc3339
 from tessera.lite.claim_message import Commitments, LiteClaim, claim_message, decode
 from tessera.lite.models import TopicMessage
 from tessera.lite.running_hash import GENESIS, entity, nanoseconds, running_hash, timestamp
-from tessera.storage.operations import Answer, Operation, carry_out
+from tessera.storage.operations import Answer, Operation, run_steps
 from tessera.storage.sqlite.thread_engine import DirectEngine
 
 SECRET = b"the secret of a workspace"
@@ -78,7 +78,7 @@ def chained(topic: Iterable[TopicMessage]) -> bool:
 
 def done(engine: DirectEngine, act: Operation[Answer]) -> Answer:
     """Run an operation as the store's owner and return its result."""
-    return carry_out(act, engine, OWNER, partial(bytes))
+    return run_steps(act, engine, OWNER, partial(bytes))
 
 
 def changed(row: TopicMessage, **fields: Any) -> TopicMessage:

@@ -16,18 +16,18 @@ from tessera.access import grants
 from tessera.access.guard import Guarded
 from tessera.core.decoding_errors import nearest
 from tessera.core.errors import NotFound, TesseraError
-from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US, TROUBLE_SECONDS
+from tessera.core.limits import ATTENTION_CACHE_SECONDS, PARKED_SHOWN_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.limits.stalled import STALLED_SECONDS
 from tessera.queue import dashboard_queries
-from tessera.service.answers import Response
 from tessera.service.pages.page_request import PageActions, PageRequest, render_in_thread
-from tessera.triage.queue_figures import settled_dead
+from tessera.service.responses import Response
+from tessera.triage.queue_stats import resolved_dead
 
 CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
 _PARKED = Guarded(dashboard_queries.parked, None)
 _QUEUES = Guarded(dashboard_queries.every_queue, None)
-SETTLED_DEAD = Guarded(settled_dead, None)
+SETTLED_DEAD = Guarded(resolved_dead, None)
 
 
 class StalledQueue(Struct, frozen=True):
@@ -68,7 +68,7 @@ class Attention(Struct, frozen=True):
         return self.dead + self.question_count + len(self.stalled_queues) + len(self.lapsed_workers)
 
 
-class Watch:
+class AttentionCache:
     """A short-lived cache of each signed-in key's attention summary."""
 
     def __init__(self, actions: PageActions) -> None:
@@ -92,7 +92,7 @@ class Watch:
         """Return the summary for the signed-in key's queues. `refresh` bypasses the cache."""
         now_us = self._actions.runtime.elapsed_us()
         at_us, cached = self._cache.get(request.caller.key_id, (0, None))
-        if cached is not None and not refresh and now_us - at_us < TROUBLE_SECONDS * SECOND_US:
+        if cached is not None and not refresh and now_us - at_us < ATTENTION_CACHE_SECONDS * SECOND_US:
             await self._actions.read(request, self._actions.key_name_query, None)
             return cached
         found = await self._load(request)

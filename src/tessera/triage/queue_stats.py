@@ -8,18 +8,18 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.access.grants import Caller
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import EVENTS_SEARCHED_MAX, FAILURES_LOOKED_MAX, SECOND_US
+from tessera.core.limits import EVENTS_SEARCHED_MAX, FAILURES_SCANNED_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
 from tessera.lineage.lineages import Lineages
-from tessera.queue.dashboard_queries import first_line_at
+from tessera.queue.dashboard_queries import first_event_at
 from tessera.storage.port import Transaction
 from tessera.triage.rows import DoneInMinute, HandledDead
 
 HOUR_US: Final = 3_600 * SECOND_US
 
 
-class DoneLately(Struct, frozen=True):
+class RecentThroughput(Struct, frozen=True):
     """Completed tasks per queue and minute, counted in the event log up to the sequence number `place`."""
 
     minutes: list[DoneInMinute]
@@ -28,7 +28,9 @@ class DoneLately(Struct, frozen=True):
     now: int
 
 
-def done_lately(tx: Transaction, runtime: Runtime, caller: Caller, request: int | None) -> DoneLately:
+def recent_throughput(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: int | None
+) -> RecentThroughput:
     """Count the tasks completed after a sequence number in the event log.
 
     Without a number, count those of the last hour, searching at most 500,000 events.
@@ -36,7 +38,7 @@ def done_lately(tx: Transaction, runtime: Runtime, caller: Caller, request: int 
     last = tx.one("last_seq").value or 0
     place, since = request, None
     if place is None:
-        place = first_line_at(tx, tx.now - HOUR_US, last) - 1
+        place = first_event_at(tx, tx.now - HOUR_US, last) - 1
         if place < last - EVENTS_SEARCHED_MAX:
             place = last - EVENTS_SEARCHED_MAX
             since = tx.one("event_from", seq=place + 1).at
@@ -47,15 +49,15 @@ def done_lately(tx: Transaction, runtime: Runtime, caller: Caller, request: int 
         submitted=EVENT_NUMBER["submitted"],
         succeeded='%"ok":true%',
     )
-    return DoneLately(done, last, since, tx.now)
+    return RecentThroughput(done, last, since, tx.now)
 
 
-def settled_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
+def resolved_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
     """Count each queue's dead tasks that were requeued or dismissed.
 
     Only the newest 5,000 dead tasks of each kind are checked. Older ones count as unresolved.
     """
-    rows: list[HandledDead] = tx.all("settled_dead", limit=FAILURES_LOOKED_MAX)
+    rows: list[HandledDead] = tx.all("resolved_dead", limit=FAILURES_SCANNED_MAX)
     lineages = Lineages(tx, (row.serial for row in rows if row.cancel_reason is None))
     resolved = (row for row in rows if row.cancel_reason is not None or lineages.successor(row.serial))
     return dict(Counter(row.name for row in resolved))

@@ -8,7 +8,7 @@ from typing import Final
 import click
 
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Shown
+from tessera.cli.common.text_layout import Renderable
 
 # The modules under `tessera.cli` that hold the views of each feature, in search order.
 _VIEW_MODULES: Final = {
@@ -47,7 +47,7 @@ def show(result: object) -> None:
         click.echo(f"More: --first {cursor}", err=True)
 
 
-def view(result: object) -> Shown:
+def view(result: object) -> Renderable:
     """Render a result with the view for its type. Raise `TypeError` if there is none."""
     for kind in type(result).__mro__:
         package, _, module = kind.__module__.partition(".")
@@ -56,6 +56,6 @@ def view(result: object) -> Shown:
         feature, _, rest = module.partition(".")
         for views in (rest if feature == "cli" else _VIEW_MODULES[feature]).split():
             if found := import_module(f"tessera.cli.{views}").VIEWS.get(kind):
-                shown: Shown = found(result)
+                shown: Renderable = found(result)
                 return shown
     raise TypeError(f"no view for {type(result).__name__}")

@@ -8,7 +8,7 @@ from typing import Any
 from tessera.core.errors import TesseraError
 
 
-def refusal_or(function: Callable[..., Any], *args: Any) -> Any:
+def result_or_error(function: Callable[..., Any], *args: Any) -> Any:
     """Call a function and return its result, or the `TesseraError` that it raises."""
     try:
         return function(*args)

@@ -38,7 +38,7 @@ def make_path(path: str, mode: int = 0o777) -> None:
         os.close(fd)
 
 
-class Folder:
+class Directory:
     """An open directory. `temps` returns a unique suffix for each temporary file."""
 
     def __init__(self, fd: int, path: str, temps: Callable[[], str]) -> None:
@@ -47,11 +47,11 @@ class Folder:
         self.temps = temps
 
     @classmethod
-    def open(cls, path: str, temps: Callable[[], str]) -> Folder:
+    def open(cls, path: str, temps: Callable[[], str]) -> Directory:
         """Open a user-supplied path. Symlinks in this path are trusted and followed."""
         return cls(os.open(path, _DIRECTORY), path, temps)
 
-    def __enter__(self) -> Folder:
+    def __enter__(self) -> Directory:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -61,19 +61,19 @@ class Folder:
         """Return the path of an entry, for use in messages."""
         return f"{self.path}/{name}"
 
-    def sub(self, name: str, temps: Callable[[], str] | None = None) -> Folder:
+    def sub(self, name: str, temps: Callable[[], str] | None = None) -> Directory:
         """Open a subdirectory. Raises `OSError`, including when the entry is a symlink."""
         fd = os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=self.fd)
-        return Folder(fd, self.where(name), temps or self.temps)
+        return Directory(fd, self.where(name), temps or self.temps)
 
-    def sub_or_none(self, name: str) -> Folder | None:
+    def sub_or_none(self, name: str) -> Directory | None:
         """Open a subdirectory, or return None if it does not exist."""
         try:
             return self.sub(name)
         except FileNotFoundError:
             return None
 
-    def make_sub(self, name: str, *, sync: bool = False) -> Folder:
+    def make_sub(self, name: str, *, sync: bool = False) -> Directory:
         """Open a subdirectory, creating it and syncing this directory if it is missing.
 
         Pass `sync=True` to sync regardless, in case the process that created it crashed before syncing.
@@ -162,12 +162,12 @@ class Folder:
             os.close(fd)
         self.sync()
 
-    def link_to(self, name: str, other: Folder) -> None:
+    def link_to(self, name: str, other: Directory) -> None:
         """Durably hard-link a file into another directory. Raises `FileExistsError` or another `OSError`."""
         os.link(name, name, src_dir_fd=self.fd, dst_dir_fd=other.fd, follow_symlinks=False)
         other.sync()
 
-    def move_to(self, name: str, other: Folder) -> None:
+    def move_to(self, name: str, other: Directory) -> None:
         """Durably move a file to another directory. Raises `OSError`."""
         os.rename(name, name, src_dir_fd=self.fd, dst_dir_fd=other.fd)
         other.sync()

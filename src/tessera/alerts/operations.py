@@ -14,9 +14,9 @@ from tessera.alerts.details import details_of
 from tessera.alerts.messages import task_count, text_of, title_of
 from tessera.alerts.models import Alert, AlertRef, Alerts, AlertSent, ListAlerts
 from tessera.alerts.rows import AlertMessageRow, AlertRow, NodeRole
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound
 from tessera.core.paging import page_of
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.storage.port import Transaction
 
@@ -25,7 +25,7 @@ ROLE: Final = "alerts"  # the role held by the one node that sends alerts
 
 def alerts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListAlerts) -> Alerts:
     """Return a page of open alerts, oldest first."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     rows: list[AlertRow] = tx.all("alerts_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "alert_id")
     role: NodeRole | None = tx.one("node_role", role=ROLE)
@@ -44,7 +44,7 @@ def dismiss_alert(tx: Transaction, runtime: Runtime, caller: Caller, request: Al
 
     The alert's tasks or queue are not affected. Dismissing a closed alert changes nothing.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     alert: AlertRow | None = tx.one("alert_named", alert_id=request.alert_id)
     if alert is None:
         raise NotFound("the alert does not exist: run `tessera alerts list` to see open alerts")

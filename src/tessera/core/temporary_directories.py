@@ -16,7 +16,7 @@ from types import TracebackType
 from tessera.core.file_lock import try_lock
 
 
-class Scratch:
+class TemporaryDirectory:
     """A private temporary directory. When used as a context manager, it is removed on exit."""
 
     def __init__(self, prefix: str) -> None:

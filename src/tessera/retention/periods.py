@@ -7,15 +7,15 @@ from typing import cast
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.names import ALL
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.files.buckets import bucket_known
+from tessera.files.buckets import require_bucket
 from tessera.queue.rows import QueueRow
-from tessera.queue.tasks import queue_known
+from tessera.queue.tasks import get_queue
 from tessera.retention import receipt_log, sweeps
 from tessera.retention.models import AskExpired, Expired, Retention, SetRetention, Term, What
 from tessera.retention.other_removal import KEPT_EVENT
@@ -29,7 +29,7 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
 
     Older data is then removed in the background. Use `expired` to preview how much.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     _check_target(tx, caller, request.what, request.name)
     rows: list[TermRow] = tx.all("retention_terms")
     before = next((row for row in rows if (row.what, row.name) == (request.what, request.name)), None)
@@ -57,7 +57,7 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
 
 def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Retention:
     """Return all retention periods with their removal counts, and the signed root of the receipt tree."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     rows: list[TermRow] = tx.all("retention_terms")
     removed = _removed_by_period(tx.all("retention_progress"), RetentionPeriods(rows))
     log: ReceiptLog | None = tx.one("receipt_log")
@@ -72,7 +72,7 @@ def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothin
 
 def expired(tx: Transaction, runtime: Runtime, caller: Caller, request: AskExpired) -> Expired:
     """Return how much a retention period would remove now, without setting it or removing anything."""
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     _check_target(tx, caller, request.what, request.name)
     keep_seconds = round(request.days * DAY_SECONDS)
     others = [
@@ -138,11 +138,11 @@ def _check_target(tx: Transaction, caller: Caller, what: str, name: str) -> None
     if name == ALL:
         return
     if what in sweeps.QUEUE_DATA_TYPES:
-        queue: QueueRow = queue_known(tx, caller, name)
+        queue: QueueRow = get_queue(tx, caller, name)
         if queue.workspace_id is not None and what == "tasks":
             raise InvalidState("tasks in a workspace's queue cannot be removed: their claim proofs need them")
     elif what == "objects":
-        bucket_known(tx, name)
+        require_bucket(tx, name)
     elif what == "items" and tx.one("feed_named", name=name) is None:
         raise NotFound(f"feed {name} does not exist: publish to it first")
     elif what == "records" and not tx.all(

@@ -18,16 +18,16 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.limits import EVENTS_SEARCHED_MAX, REASON_BYTES_MAX
 from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, ENDED, FAILED, STATES
 from tessera.lineage.selection import Selection
 from tessera.lineage.succession import Succession
 from tessera.queue import event_log, tasks, transitions
-from tessera.queue.cancel import carry_out, plan_cancellation
-from tessera.queue.dashboard_queries import first_line_at, next_line
+from tessera.queue.cancel import plan_cancellation, write_cancellation
+from tessera.queue.dashboard_queries import first_event_at, next_event_seq
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.models import (
@@ -49,7 +49,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
 
     A task is skipped if it already has a successor or cannot be requeued. `passed_over` gives the reason.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_requeue)
     selection = Selection(tx, runtime, caller, rows)
@@ -81,8 +81,8 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Can
 
     A task that cannot be cancelled is skipped. `passed_over` gives the reason.
     """
-    grants.is_admin(caller)
-    text_sizes.refuse_longer(request.reason, "reason", REASON_BYTES_MAX)
+    grants.require_admin(caller)
+    text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_cancel)
     if request.unstarted:
@@ -91,7 +91,7 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Can
     planned = plan_cancellation(tx, rows)
     runtime.reach("cancel_tasks.read")
 
-    carry_out(tx, planned, request.reason, caller.key_id, change=change_id)
+    write_cancellation(tx, planned, request.reason, caller.key_id, change=change_id)
     runtime.reach("cancel_tasks.written")
     return CancelledTasks(
         change_id=change_id,
@@ -107,7 +107,7 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Di
     They stay dead, but are excluded from `failures` and from searches with `unresolved`. A task that is not
     dead is skipped. `passed_over` gives the reason.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_dismiss)
     data = json_text({"change": change_id, "dismissed": request.dismissed})
@@ -126,9 +126,9 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange
     Each call searches up to 500,000 events. Cancelled tasks are listed oldest first, so each comes after its
     dependencies.
     """
-    grants.is_admin(caller)
+    grants.require_admin(caller)
     last = tx.one("last_seq").value or 0
-    first = request.beyond or first_line_at(tx, int(request.change_id[2:17], 16), last)
+    first = request.beyond or first_event_at(tx, int(request.change_id[2:17], 16), last)
     until = first + EVENTS_SEARCHED_MAX
     rows: list[EventRow] = tx.all(
         "events_of_change", first=first, until=until, pattern=f'%"change":"{request.change_id}"%'
@@ -150,7 +150,7 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange
             for row in seen
             if row.type == EVENT_NUMBER["dismissed"] and msgspec.json.decode(row.data or "")["dismissed"]
         ],
-        next=next_line(tx, until),
+        next=next_event_seq(tx, until),
         edited=[str(row.task_id) for row in seen if row.type == EVENT_NUMBER["edited"]],
     )
 
@@ -166,15 +166,15 @@ def each_allowed(
     """Return the tasks that pass `check` and the caller's permissions, in order, and a reason for each other
     id.
     """
-    known = tasks.each_known(tx, task_ids)
+    known = tasks.tasks_by_id(tx, task_ids)
     rows: list[TaskRow] = []
     passed_over: dict[str, str] = {}
     for task_id in dict.fromkeys(task_ids):
         row = known.get(task_id)
         try:
-            if row is None or not tasks.in_sight(tx, caller, row):
+            if row is None or not tasks.is_visible(tx, caller, row):
                 raise NotFound("the task does not exist")
-            grants.covers_task(caller, tasks.queue_of(tx, row).name, row.kind)
+            grants.require_task_access(caller, tasks.queue_of(tx, row).name, row.kind)
             check(caller, row)
             rows.append(row)
         except TesseraError as error:
@@ -194,7 +194,7 @@ def _may_dismiss(caller: Caller, row: TaskRow) -> None:
 
 
 def _may_cancel(caller: Caller, row: TaskRow) -> None:
-    grants.holds_effect(caller, row.effect)
+    grants.require_effect_class(caller, row.effect)
     if row.state in ENDED:
         raise InvalidState(f"the task is already {STATES[row.state]}")
 

@@ -6,33 +6,33 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.lite.ordered_log import LazyLog, OrderedLog
 
 if TYPE_CHECKING:
     from tessera.core.settings import LogSettings
 
 
-def chosen(runtime: Runtime) -> OrderedLog:
+def open_log(runtime: Runtime) -> OrderedLog:
     """Open the configured log. Raises `InvalidRequest` if its settings are invalid."""
     settings = _settings()
     if settings.lite_log == "local":
-        return the_stores_own()
+        return open_local_log()
     from tessera.lite.open_log import log_of  # imported lazily: the local log does not need it
 
     return log_of(settings, runtime)
 
 
-def the_stores_own() -> OrderedLog:
+def open_local_log() -> OrderedLog:
     """Return the local log, which is kept in the store's own tables."""
     from tessera.lite.local_log import LOCAL  # imported lazily: ordinary claims do not need it
 
     return LOCAL
 
 
-def later(runtime: Runtime) -> LazyLog:
+def lazy_log(runtime: Runtime) -> LazyLog:
     """Return a proxy that opens the configured log on first use."""
-    return LazyLog(partial(chosen, runtime), _settings)
+    return LazyLog(partial(open_log, runtime), _settings)
 
 
 def _settings() -> LogSettings:

@@ -7,7 +7,7 @@ import codecs
 from tessera.core.errors import InvalidRequest
 
 
-def text_in(data: bytes, length: int, first: int) -> str:
+def decode_slice(data: bytes, length: int, first: int) -> str:
     """Decode the complete characters in the first `length` bytes of `data`, and at least one character.
 
     `first` is the offset of `data` within the whole text.

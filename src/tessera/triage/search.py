@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import FAILURES_LOOKED_MAX
+from tessera.core.limits import FAILURES_SCANNED_MAX
 from tessera.core.names import EFFECT_CLASSES
+from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, STATES, WAIT_REASONS
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.handover.rows import OverviewRow
@@ -21,7 +21,7 @@ from tessera.lineage.lineages import successors
 from tessera.queue import handover, tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
-from tessera.triage.causes import cause_of, error_excerpt, telling_line
+from tessera.triage.causes import cause_of, error_excerpt, error_summary
 from tessera.triage.filters import TaskScan, workers
 from tessera.triage.models import (
     AskFailures,
@@ -50,7 +50,7 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
     """
     scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest")
     if (sort_key := _SORT_KEYS.get(request.sort)) is not None:
-        begin = None if not request.after else sort_key(tasks.known(tx, caller, request.after))
+        begin = None if not request.after else sort_key(tasks.get_task(tx, caller, request.after))
         found = sorted(
             (row for row in scan.after(None) if begin is None or sort_key(row) > begin), key=sort_key
         )
@@ -94,7 +94,7 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
         queues[cause][row.queue] += 1
         group = groups.get(cause)
         if group is None:
-            error = telling_line(row.last_error)
+            error = error_summary(row.last_error)
             groups[cause] = FailureGroup(
                 cause=cause,
                 error=error,
@@ -108,7 +108,7 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
             groups[cause] = replace(
                 group, count=group.count + 1, first_at=min(at, group.first_at), last_at=max(at, group.last_at)
             )
-        if scan.scanned >= FAILURES_LOOKED_MAX:
+        if scan.scanned >= FAILURES_SCANNED_MAX:
             break
     names = {queue.queue: queue.name for queue in tx.all("all_queues")} if groups else {}
     found = [
@@ -134,7 +134,7 @@ def overview_rows(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, Overvie
 
 
 def _serial(tx: Transaction, caller: Caller, after: str | None) -> int | None:
-    return None if not after else tasks.known(tx, caller, after).serial
+    return None if not after else tasks.get_task(tx, caller, after).serial
 
 
 def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list[FoundTask]:
