@@ -39,11 +39,11 @@ def steps(store: tessera.Tessera, query: Callable[[], Any]) -> int:
     return counted[0]
 
 
-@pytest.mark.parametrize("name", pages.looks(None, 100))
+@pytest.mark.parametrize("name", pages.queries(None, 100))
 def test_query_cost_is_independent_of_store_size(
     stores: tuple[tessera.Tessera, tessera.Tessera], name: str
 ) -> None:
     """Late pages, rare states and kinds, and statistics take no more steps in a large store."""
     small, large = stores
-    few, many = steps(small, pages.looks(small, 200)[name]), steps(large, pages.looks(large, 4_000)[name])
+    few, many = steps(small, pages.queries(small, 200)[name]), steps(large, pages.queries(large, 4_000)[name])
     assert many <= 1.2 * few + 50

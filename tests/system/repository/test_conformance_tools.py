@@ -73,7 +73,7 @@ def test_changed_and_missing_files_are_refused_by_name(suite: Path) -> None:
     found = lock.drift(suite)
     assert found.refused
     assert found.lines() == ["changed: conformance/spec.md", "missing: conformance/test_one.py"]
-    assert "make lock-suite" in lock.refusal(found)
+    assert "make lock-suite" in lock.error_message(found)
 
 
 def test_an_added_file_is_allowed_and_named(suite: Path) -> None:
@@ -123,7 +123,7 @@ def test_every_test_of_the_suite_fails_on_nothing() -> None:
     """The stub run succeeds, which means that no test of the suite passes on a backend that does nothing."""
     ran = run(ROOT, "conformance.stub")
     assert ran.returncode == 0, ran.stdout + ran.stderr
-    assert "Every test notices." in ran.stdout
+    assert "OK: every test failed as expected." in ran.stdout
 
 
 def test_the_stub_run_names_a_test_that_proves_nothing(tmp_path: Path) -> None:
