@@ -84,7 +84,7 @@ def fill(mail: Mail, sender: str, rows: int) -> None:
     """Give a sender a history of `rows` messages, written without syncs."""
     mail.send(sender, "h.b", BODY)
     with (
-        mail.catalog.folder(mail.find(sender)) as home,
+        mail.catalog.directory(mail.find(sender)) as home,
         home.sub("resources") as resources,
         resources.sub("sent") as sent,
         ledger.Ledger(sent) as opened,

@@ -27,7 +27,7 @@ AT_ONCE = {"backoff_base_seconds": 0, "backoff_cap_seconds": 0}
 
 _PAGE = 1_000
 _EVENTS_PAGE = 10_000
-T = TypeVar("Answer")
+T = TypeVar("T")
 
 
 class Bench:

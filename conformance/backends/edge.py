@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from cloudflare.workers import Worker, Workers
-
 import tessera
 from conformance.backends.http import ROOT, HttpBackend
+from tests.system.cloudflare.workers import Worker, Workers
 
 SECRET = "the secret of the suite's edge"
 
