@@ -15,8 +15,8 @@ from dataclasses import astuple
 from pathlib import Path
 from typing import Any
 
-from tessera.app import DirectDoor
-from tessera.core.clock_and_chance import real_runtime
+from tessera.app import LocalTransport
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.storage.d1.engine import D1Engine
 from tests.system.cloudflare.databases import Databases
@@ -45,7 +45,7 @@ def measured(url: str) -> dict[str, Cost]:
         costs[operation] = trips, read, written
         return result
 
-    with Tessera(DirectDoor(engine, runtime)) as store:
+    with Tessera(LocalTransport(engine, runtime)) as store:
         store.define_queue("work")
         task: dict[str, Any] = dict(queue="work", kind="page", brief={"page": 1})
         store.enqueue_batch([task] * READY)

@@ -27,7 +27,7 @@ import tessera
 from benchmarks import plain
 from benchmarks.queue import TASKS, disk, fill, loop, median
 from benchmarks.waiting import crowd, wake_ms
-from tessera.service import answers, request_parsing
+from tessera.service import request_parsing, responses
 from tessera.surface import SURFACE
 
 SECONDS = 2
@@ -143,8 +143,8 @@ def codec_micros() -> dict[str, float]:
         state="done",
     )
     return {
-        "decoding": micros(lambda: request_parsing.ask_of_body(row, {}, b"", headers, body)),
-        "encoding": micros(lambda: answers.answered(row, receipt)),
+        "decoding": micros(lambda: request_parsing.params_from_body(row, {}, b"", headers, body)),
+        "encoding": micros(lambda: responses.from_result(row, receipt)),
     }
 
 

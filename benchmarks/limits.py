@@ -21,7 +21,7 @@ from statistics import median
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.limits.queue_limits import define_limit
 from tessera.queue import briefs

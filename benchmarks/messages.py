@@ -21,7 +21,7 @@ import msgspec
 
 from tessera import messages
 from tessera.messages import Mail, ledger, ledger_documents
-from tessera.messages import folders as disk
+from tessera.messages import directories as disk
 
 AGENTS = 560
 HISTORIES = (20, 20_000)
@@ -104,7 +104,7 @@ def fill(mail: Mail, sender: str, rows: int) -> None:
         write(sent, "index", index)
 
 
-def write(sent: disk.Folder, name: str, document: ledger_documents.Document) -> None:
+def write(sent: disk.Directory, name: str, document: ledger_documents.Document) -> None:
     """Write a ledger file without syncing it."""
     (Path(sent.path) / f"{name}.json").write_bytes(ledger_documents.canonical_bytes(document))
 

@@ -23,7 +23,7 @@ import psycopg
 import tessera
 from benchmarks import plain, postgres_plain
 from benchmarks.queue import library, median, run_pairs
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.queue import briefs
 from tessera.storage.postgres.engine import PostgresLoopEngine

@@ -96,18 +96,18 @@ def measure_searches(store: tessera.Tessera, path: Path) -> None:
 
 def measure_writes(store: tessera.Tessera) -> None:
     """Compare puts with and without indexing."""
-    keep, numbers = index.keep_record, itertools.count()
+    keep, numbers = index.index_record, itertools.count()
     times: dict[bool, list[float]] = {True: [], False: []}
     text = " ".join(f"word{place * 7919 % 5_003}" for place in range(40))
     for place in range(2 * PUTS):
         indexed = place % 2 == 0
-        index.keep_record = keep if indexed else lambda tx, row, brief="", together=1: None
+        index.index_record = keep if indexed else lambda tx, row, brief="", together=1: None
         times[indexed].append(
             timed(
                 lambda: store.put_record("notes", f"note-{next(numbers)}", {"title": "A note", "text": text})
             )
         )
-    index.keep_record = keep
+    index.index_record = keep
     with_index, without = median(times[True]), median(times[False])
     print(
         f"put_record: with the index {with_index:,.0f} us, without {without:,.0f} us"

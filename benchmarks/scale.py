@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.queue import briefs
 from tessera.queue.define_queue import define_queue
 from tessera.queue.models import Claim, DefineQueue

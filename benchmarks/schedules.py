@@ -16,7 +16,7 @@ from typing import Any
 from msgspec.structs import replace
 
 import tessera
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.storage.port import Transaction
 from tessera.testing import World
 

@@ -18,8 +18,8 @@ from typing import Any
 from benchmarks.scale import store
 from tessera.access.grants import OWNER
 from tessera.core.canonical_json import strict_json
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.models import decode
+from tessera.core.runtime import real_runtime
 from tessera.storage.sqlite.writer import Job, Writer
 from tessera.surface import SURFACE
 

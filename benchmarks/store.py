@@ -24,7 +24,7 @@ from statistics import median
 import tessera
 from benchmarks import plain
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.models import Raw
 from tessera.records.models import PutRecord, RecordVersion
 from tessera.records.records import put_record

@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tessera import app
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 
 
 class Clock:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import tessera
 from conformance.backend import Backend
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.testing import World, open_on_loop
 
