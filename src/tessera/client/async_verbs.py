@@ -16,10 +16,10 @@ from tessera.core.loggers import logger
 from tessera.core.names import OCTETS
 from tessera.library.blobs import _joined, _range
 from tessera.library.json_to_python import with_values
-from tessera.library.lite import _given
+from tessera.library.lite import _without_unset
 from tessera.library.queue_results import QueueResults, result_of
-from tessera.library.recall import _halves
-from tessera.library.tessera import _if_asked, _listed, _one_or_more
+from tessera.library.recall import _split_ref
+from tessera.library.tessera import _listed, _only_set, _queue_field
 from tessera.library.triage import _batches, _listed_ids
 from tessera.library.typed_arguments import (
     GrantFields,
@@ -35,7 +35,7 @@ from tessera.library.typed_arguments import (
 class AsyncVerbs:
     """The operations of `Tessera` as coroutines."""
 
-    _door: Any
+    _transport: Any
 
     async def define_queue(self, name: str, **settings: Unpack[QueueSettings]) -> models.QueueConfig:
         """Create a queue, or update the given settings of an existing one.
@@ -206,7 +206,7 @@ class AsyncVerbs:
             if (await store.task(task_id, wait_seconds=30)).state == "done":
                 print((await store.results(task_id))[-1].output)
         """
-        return await self._call("task", task_id=task_id, wait=wait_seconds, **_if_asked(follow=follow))
+        return await self._call("task", task_id=task_id, wait=wait_seconds, **_only_set(follow=follow))
 
     async def tasks(
         self,
@@ -321,7 +321,7 @@ class AsyncVerbs:
             InvalidState: The task is not dead, another task holds its unique key, or retention has removed an
                 input that it needs.
         """
-        options = _if_asked(downstream=downstream, from_scratch=from_scratch)
+        options = _only_set(downstream=downstream, from_scratch=from_scratch)
         successor = await self._call("requeue", task_id=task_id, **options)
         for warning in (successor.warnings or {}).values():
             logger("tessera").warning(warning)
@@ -411,8 +411,8 @@ class AsyncVerbs:
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
-            **_one_or_more(queue),
-            **_if_asked(handover=handover),
+            **_queue_field(queue),
+            **_only_set(handover=handover),
         )
 
     async def claim_batch(
@@ -497,8 +497,8 @@ class AsyncVerbs:
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
-            **_one_or_more(queue),
-            **_if_asked(handover=handover),
+            **_queue_field(queue),
+            **_only_set(handover=handover),
         )
 
     async def heartbeat(
@@ -538,7 +538,7 @@ class AsyncVerbs:
             progress=progress,
             fraction=fraction,
             checkpoint=checkpoint,
-            **_if_asked(renew=renew),
+            **_only_set(renew=renew),
         )
 
     async def submit(
@@ -743,7 +743,7 @@ class AsyncVerbs:
             task_id=task_id,
             fencing_token=fencing_token,
             delay_seconds=delay_seconds,
-            **_if_asked(pause_seconds=pause_seconds, resource=resource),
+            **_only_set(pause_seconds=pause_seconds, resource=resource),
         )
 
     async def reap(self) -> int:
@@ -880,7 +880,7 @@ class AsyncVerbs:
         return (await self._call("events", after=after, limit=limit)).events
 
     async def _call(self, operation: str, **fields: Any) -> Any:
-        return with_values(await self._door.call(operation, strict_json(fields)))
+        return with_values(await self._transport.call(operation, strict_json(fields)))
 
     async def _all_pages(self, operation: str) -> list[Any]:
         """Fetch every page of a list operation, whose response field has the operation's name."""
@@ -1801,14 +1801,14 @@ class AsyncVerbs:
         return await self._call_raw("object_history", bucket=bucket, key=key, limit=limit, after=after)
 
     async def _call_raw(self, operation: str, **fields: Any) -> Any:
-        return await self._door.call(operation, strict_json(fields))
+        return await self._transport.call(operation, strict_json(fields))
 
     async def _put(self, operation: str, data: bytes | BinaryIO, **fields: Any) -> Any:
         if isinstance(data, bytearray | memoryview):
             data = bytes(data)
         if not isinstance(data, bytes) and (not hasattr(data, "read")):
             raise InvalidRequest("body: expected bytes or a file opened in binary mode")
-        return await self._door.call(operation, strict_json(fields), data)
+        return await self._transport.call(operation, strict_json(fields), data)
 
     async def define_workspace(self, workspace_id: str, name: str) -> models.Workspace:
         """Create a workspace (a tenant), or rename an existing one. Requires admin permission.
@@ -1857,7 +1857,7 @@ class AsyncVerbs:
             role_id=role_id,
             name=name,
             topic_id=topic_id,
-            **_given(lease_seconds=lease_seconds, accounts=accounts),
+            **_without_unset(lease_seconds=lease_seconds, accounts=accounts),
         )
 
     async def assign_queue(self, workspace_id: str, queue_id: str) -> models.WorkspaceQueue:
@@ -1904,7 +1904,7 @@ class AsyncVerbs:
             "define_agent",
             workspace_id=workspace_id,
             agent_id=agent_id,
-            **_given(role_ids=role_ids, capabilities=capabilities, active=active),
+            **_without_unset(role_ids=role_ids, capabilities=capabilities, active=active),
         )
 
     async def define_lite_task(
@@ -2155,7 +2155,7 @@ class AsyncVerbs:
         Raises:
             NotFound: The record or object does not exist.
         """
-        return await self._call("noun", home=home, **_halves(ref))
+        return await self._call("noun", home=home, **_split_ref(ref))
 
     async def read_noun(
         self,
@@ -2183,7 +2183,7 @@ class AsyncVerbs:
             InvalidRequest: The object is not text. Use `get_object` to read its bytes.
         """
         return await self._call(
-            "read_noun", first=first, length=length, version=version, home=home, **_halves(ref)
+            "read_noun", first=first, length=length, version=version, home=home, **_split_ref(ref)
         )
 
     async def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
