@@ -16,11 +16,11 @@ from typing import Any
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.lite.claim_next import claim_next
 from tessera.lite.models import Claimed, ClaimNext
 from tessera.queue.models import Claim, Lease
-from tessera.storage.operations_on_loop import carry_out_on_loop
+from tessera.storage.operations_async import run_steps_async
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
 
@@ -61,7 +61,7 @@ async def plain(engine: LoopEngine, _caller: int, _number: int) -> None:
 async def lite(engine: LoopEngine, caller: int, number: int) -> None:
     """Make one claim-next, which takes three transactions."""
     request = ClaimNext(queue_id="drafts", agent_id="agt_a", idempotency_key=f"k{caller}-{number}")
-    result: Any = await carry_out_on_loop(claim_next(request), engine, OWNER)
+    result: Any = await run_steps_async(claim_next(request), engine, OWNER)
     assert isinstance(result, Claimed), result
 
 

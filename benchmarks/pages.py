@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.queue import briefs
 from tessera.storage.sqlite.writer import Writer
 from tessera.upkeep import figures
@@ -94,7 +94,7 @@ def queries(store: Any, size: int) -> dict[str, Callable[[], Any]]:
         "open questions": lambda: store.questions(open=True, limit=20),
         "questions of a task": lambda: store.questions(f"t{size:08d}", limit=20),
         "health": lambda: store.health(),
-        "service metrics": lambda: store._door._engine.read(figures.of_time),
+        "service metrics": lambda: store._transport._engine.read(figures.of_time),
     }
 
 

@@ -24,10 +24,10 @@ from typing import Any
 import tessera
 from benchmarks import plain
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.models import Raw
 from tessera.queue.models import Claim, Lease, Submit
-from tessera.storage.port import EngineOnLoop
+from tessera.storage.port import AsyncEngine
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.writer import Writer
 from tessera.surface import SURFACE
@@ -84,7 +84,7 @@ async def on_loop(path: Path, callers: int, times: list[float]) -> int:
     return done
 
 
-async def run_pairs(engine: EngineOnLoop, callers: int, seconds: float, times: list[float]) -> int:
+async def run_pairs(engine: AsyncEngine, callers: int, seconds: float, times: list[float]) -> int:
     """Run pairs in `callers` coroutines, append each latency to `times`, and return the number completed."""
     end, done = time.perf_counter() + seconds, 0
 
