@@ -84,6 +84,7 @@ format: .venv/dev  ## put every file into its form
 
 docs: .venv/dev  ## write the generated pages anew: states, errors, verbs
 	$(BIN)/python -m docs.public_models
+	$(BIN)/python -m docs.asynchronous
 	$(BIN)/python -m docs.generate
 
 suite: .venv/dev $(if $(filter edge d1 http-d1,$(BACKEND)),cloudflare)  ## the conformance suite, on BACKEND=store, http, edge, postgres, http-postgres, d1, http-d1
@@ -111,6 +112,7 @@ bench: bench-peers tmux agent-programs  ## measure what docs/performance.md clai
 	$(BIN)/python -m benchmarks.limits
 	$(BIN)/python -m benchmarks.queue
 	$(BIN)/python -m benchmarks.http
+	$(BIN)/python -m benchmarks.repeated_heads
 	$(BIN)/python -m benchmarks.admission
 	$(BIN)/python -m benchmarks.stalls
 	$(BIN)/python -m benchmarks.many_queues

@@ -95,3 +95,7 @@ def _await_in_example(method: ast.FunctionDef, names: set[str]) -> None:
 def _as_async(method: ast.FunctionDef) -> ast.AsyncFunctionDef:
     parts = {name: getattr(method, name) for name in method._fields if hasattr(method, name)}
     return ast.fix_missing_locations(ast.AsyncFunctionDef(**parts, lineno=0, col_offset=0))
+
+
+if __name__ == "__main__":  # runs before docs.generate, which imports the generated module
+    HOME.write_text(source(), encoding="utf-8")

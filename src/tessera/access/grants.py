@@ -4,7 +4,7 @@ A check raises `Forbidden` for a queue or kind outside the key's grant, and when
 that it parked. It raises `ScopeDenied` for a missing effect class, a missing admin scope, or another key's
 lease. The admin scope does not by itself grant any effect class or queue.
 
-See docs/decisions/keys.md#what-a-key-may-do.
+See docs/decisions/keys.md#permissions.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Cursor pagination. Queries fetch one extra row to find out whether another page follows.
 
-See docs/decisions/service.md#lists-come-in-pages.
+See docs/decisions/service.md#lists-are-paginated.
 """
 
 from __future__ import annotations

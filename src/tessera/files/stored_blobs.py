@@ -3,7 +3,7 @@
 A blob's content is the chunks of one upload. Staged chunks never change. Publishing removes the upload from
 the `uploads` table, so the sweep for expired uploads can never delete a blob's chunks.
 
-See docs/decisions/records-and-files.md#bytes-are-staged-in-chunks.
+See docs/decisions/records-and-files.md#uploads-are-staged-in-chunks.
 """
 
 from __future__ import annotations

@@ -2,5 +2,5 @@
 
 `tessera.queue.handover` assembles this context for a lease.
 
-Why: docs/decisions/leases-and-claims.md#what-the-next-holder-gets
+Why: docs/decisions/leases-and-claims.md#handover-belongs-to-the-task
 """

@@ -4,7 +4,7 @@ A claim reads only open groups, and closes a group whose tasks cannot start. Any
 group must reopen it: call `ready` when a task becomes claimable, and `freed` when leases end. Opening a group
 is always safe, because claims check the limits again.
 
-Why: docs/decisions/limits.md#a-claim-looks-at-groups
+Why: docs/decisions/limits.md#claims-examine-groups-not-tasks
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The requeue operation for one task. `triage.changing.requeue_tasks` is the bulk form.
 
-Why: docs/decisions/leases-and-claims.md#repeated-commands-do-no-harm
+Why: docs/decisions/leases-and-claims.md#commands-are-safe-to-repeat
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ No field can contain user text. Five ids and the idempotency key appear only as 
 keyed with the workspace's secret. A reader of the log therefore cannot guess a short id, or tell that two
 workspaces use the same one. The other fields are numbers, a timestamp and a random id.
 
-See docs/decisions/lite-claims.md#what-a-message-says.
+See docs/decisions/lite-claims.md#message-format.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Determine whether a role's topic is in the local log or on a network.
 
-See docs/decisions/lite-claims.md#where-a-topic-lies.
+See docs/decisions/lite-claims.md#a-topic-stays-in-one-log.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Look up workspaces for a caller, and convert their rows to response models.
 
-See docs/decisions/lite-claims.md#what-a-key-sees.
+See docs/decisions/lite-claims.md#visibility.
 """
 
 from __future__ import annotations

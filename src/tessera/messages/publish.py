@@ -4,7 +4,7 @@ Order matters. A message's content is durable before the recipient can see it, a
 after delivery. If the process crashes at any point, the next send resumes from the files on disk with the
 same filename and bytes. `states.PUBLICATION` lists the transitions.
 
-Why: docs/decisions/messages.md#recovery-is-the-same-list-of-steps
+Why: docs/decisions/messages.md#recovery-repeats-the-send
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Sending a message: building its record, detecting duplicates and publishing it.
 
-Why: docs/decisions/messages.md#what-the-format-leaves-open
+Why: docs/decisions/messages.md#choices-that-the-format-leaves-open
 """
 
 from __future__ import annotations

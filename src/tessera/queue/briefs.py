@@ -1,6 +1,6 @@
 """Validate briefs (task inputs) when they are stored, and verify their hashes when they are read.
 
-Why: docs/decisions/leases-and-claims.md#a-damaged-brief-ends-its-task
+Why: docs/decisions/leases-and-claims.md#a-corrupt-brief-dead-letters-its-task
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Workers supply the schemas, so the cost of validation must be bounded by schema 
 Patterns use a regex engine without backtracking. References and the `unevaluated*` keywords are rejected,
 because their cost multiplies with each level of nesting.
 
-Why: docs/decisions/json.md#schemas-of-inputs-cost-no-more-than-their-size
+Why: docs/decisions/json.md#input-schemas-have-bounded-cost
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Each `settle_*` function runs in its own transaction and reads before it writes. An operation that finds
 overdue work raises `Overdue` with one of these functions. The engine runs it and then reruns the operation.
 
-Why: docs/decisions/leases-and-claims.md#overdue-work-is-settled-first
+Why: docs/decisions/leases-and-claims.md#overdue-work-is-processed-first
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Predicts the reads of queue operations from their requests, so that they share one round trip.
 
-Why: docs/decisions/d1.md#what-a-verb-will-read-is-guessed
+Why: docs/decisions/d1.md#reads-are-prefetched
 """
 
 from __future__ import annotations

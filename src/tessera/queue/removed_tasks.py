@@ -1,6 +1,6 @@
 """Look up the ids, idempotency keys and receipts that remain after retention removes a task.
 
-Why: docs/decisions/retention.md#what-stays-of-a-task
+Why: docs/decisions/retention.md#what-remains-of-a-task
 """
 
 from __future__ import annotations

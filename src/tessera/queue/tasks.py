@@ -1,6 +1,6 @@
 """Look up tasks, and write each state change together with its lease, counts and event.
 
-Why: docs/decisions/leases-and-claims.md#a-lease-is-a-row-of-its-own
+Why: docs/decisions/leases-and-claims.md#leases-have-a-separate-table
 """
 
 from __future__ import annotations

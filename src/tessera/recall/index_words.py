@@ -4,7 +4,7 @@ The database's tokenizer splits text on spaces and punctuation. Before that, cas
 are normalized here. Scripts that have no spaces are split into overlapping character pairs (bigrams), so that
 a query matches anywhere within a run of such text.
 
-See docs/decisions/recall.md#words-in-any-language.
+See docs/decisions/recall.md#tokenizing-any-language.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Helpers for tracking and writing record versions within a transaction.
 
-See docs/decisions/records-and-files.md#records-change-in-order.
+See docs/decisions/records-and-files.md#record-writes-are-ordered.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The stored Merkle tree of receipts. Each result of a removed task is an immutable leaf.
 
-See docs/decisions/retention.md#receipts-become-leaves-of-a-signed-tree
+See docs/decisions/retention.md#receipts-form-a-signed-merkle-tree
 """
 
 from __future__ import annotations

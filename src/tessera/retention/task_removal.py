@@ -1,6 +1,6 @@
 """Remove expired tasks with all their data, or only their outputs.
 
-See docs/decisions/retention.md#what-goes-with-a-task
+See docs/decisions/retention.md#what-is-removed-with-a-task
 """
 
 from __future__ import annotations

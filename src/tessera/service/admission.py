@@ -4,7 +4,7 @@
 bounded in length and time, and fair across API keys. Heartbeats, submits, cancellations and key lookups
 bypass this queue, so they never wait behind claims.
 
-Why: docs/decisions/service.md#claims-are-let-in-as-the-disk-allows
+Why: docs/decisions/service.md#adaptive-admission-control
 """
 
 from __future__ import annotations

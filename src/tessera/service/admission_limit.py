@@ -9,7 +9,7 @@ The limit is therefore high on a slow disk and low on a fast one, and in both ca
 little except the disk. On a disk so fast that the CPU is the bottleneck, the limit stays just high enough to
 keep commits large. This module does no I/O: callers pass in times and latencies.
 
-Why: docs/decisions/service.md#claims-are-let-in-as-the-disk-allows
+Why: docs/decisions/service.md#adaptive-admission-control
 """
 
 from __future__ import annotations

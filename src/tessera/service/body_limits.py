@@ -3,7 +3,7 @@
 Decoding one costs at least a microsecond on the event loop, a thousand times more than a byte of text, and
 several microseconds over MCP.
 
-Why: docs/decisions/json.md#a-body-holds-200000-lists-and-objects
+Why: docs/decisions/json.md#bodies-are-limited-to-200000-containers
 """
 
 from __future__ import annotations

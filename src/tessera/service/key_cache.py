@@ -3,7 +3,7 @@
 Every transaction checks again that its key is valid, so revocation and expiry take effect immediately despite
 the cache.
 
-Why: docs/decisions/keys.md#a-revoked-key-counts-no-more
+Why: docs/decisions/keys.md#revocation-is-immediate
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Metrics are collected, and the client library imported, only when they are scraped. Other components, such as
 the wake service, contribute `Gauge` values through `tessera.app.serve(beside=…)`.
 
-Why: docs/decisions/service.md#figures-and-traces
+Why: docs/decisions/service.md#metrics-and-traces
 """
 
 from __future__ import annotations

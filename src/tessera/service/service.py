@@ -3,7 +3,7 @@
 Checks run in this order: edge secret, path and method, API key, body size and content. The operation checks
 everything else inside its transaction.
 
-Why: docs/decisions/service.md#one-dispatcher-over-the-table-of-verbs
+Why: docs/decisions/service.md#one-table-driven-dispatcher
 """
 
 from __future__ import annotations

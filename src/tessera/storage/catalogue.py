@@ -13,7 +13,7 @@ An override marked `-- rows: as arrays` writes many rows in one statement. It ha
 original, but each is an array of column values. SQLite writes row by row, so when it shares such a statement
 with D1, it drops the leading `given_rows j cross join` from the table list.
 
-Why: docs/decisions/postgres.md#one-catalogue-of-sql
+Why: docs/decisions/postgres.md#one-sql-catalogue
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ store, it would mistake the parent's locks for its own and lose its writes when 
 Each engine therefore pauses during a fork, and the child closes the inherited connections before anything
 else runs. If an engine cannot pause, the child leaves its connections open and must not open that file.
 
-Why: docs/decisions/sqlite.md#a-fork-waits
+Why: docs/decisions/sqlite.md#forks-wait-for-sqlite
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What a task has used, noted while its agent works, and what it may use before a person is asked.
 
-Why: docs/decisions/swarm.md#costs-are-noted-as-they-come
+Why: docs/decisions/swarm.md#costs-are-recorded-incrementally
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A change may span any number of transactions. Every event that it writes contains the change id, and the id
 encodes the time of the first transaction. The event log is therefore the only record that an undo needs.
 
-Why: docs/decisions/leases-and-claims.md#a-change-of-many-tasks-is-found-in-the-log
+Why: docs/decisions/leases-and-claims.md#bulk-changes-are-recorded-in-the-event-log
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ that the backup does not contain. To avoid reusing them, every counter jumps pas
 microseconds since 1970. No store issues a million numbers per second for years, so this exceeds every number
 issued before, even by an earlier restore of the same backup.
 
-See docs/decisions/backup-and-moving.md#a-restored-store-begins-a-new-epoch
+See docs/decisions/backup-and-moving.md#a-restore-starts-a-new-epoch
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 `step` does the work that is due and starts writers in the background. The daemon calls it after each send and
 on a timer, and tests call it with a fake clock.
 
-Why: docs/decisions/wakes.md#deadlines-move-with-the-clock
+Why: docs/decisions/wakes.md#deadlines-follow-clock-jumps
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Triggers record the key of each row that changes during the copy, and those rows are copied again. Writes are
 blocked for the last few, so the copy is a snapshot of that moment.
 
-Why: docs/decisions/d1.md#a-store-is-copied-while-others-write
+Why: docs/decisions/d1.md#online-backup
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The HTTP client for the Cloudflare Worker in front of the database (see `deploy/cloudflare/database`).
 
-Why: docs/decisions/d1.md#tessera-talks-to-a-worker-not-to-cloudflares-api
+Why: docs/decisions/d1.md#a-worker-instead-of-cloudflares-api
 """
 
 from __future__ import annotations

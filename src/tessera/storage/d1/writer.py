@@ -4,7 +4,7 @@ The batch starts with a commit marker, which shows whether it committed if the r
 operation's writes, guards check that the rows it read are unchanged. A difference aborts the batch, and the
 operations are retried.
 
-Why: docs/decisions/d1.md#a-verb-reads-decides-then-writes-one-batch
+Why: docs/decisions/d1.md#optimistic-transactions
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The server parses arrays in half the time that it needs for the same rows as JSON.
 
-Why: docs/decisions/postgres.md#rows-travel-as-arrays
+Why: docs/decisions/postgres.md#rows-are-sent-as-arrays
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds out whether a transaction committed, after the connection was lost during its commit.
 
-Why: docs/decisions/postgres.md#a-lost-commit-is-looked-up
+Why: docs/decisions/postgres.md#unknown-commits-are-resolved
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ PostgreSQL waits for a standby indefinitely. Tessera cancels the wait after a ti
 a standby confirms again. Otherwise, claims whose leases are never delivered would use up their tasks'
 attempts.
 
-Why: docs/decisions/postgres.md#answers-wait-for-the-disk-locks-do-not
+Why: docs/decisions/postgres.md#locks-are-released-before-the-disk-sync
 """
 
 from __future__ import annotations

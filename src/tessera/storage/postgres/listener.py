@@ -1,6 +1,6 @@
 """Receives notifications of other processes' commits through PostgreSQL's LISTEN.
 
-Why: docs/decisions/postgres.md#a-silent-node-is-cut-off
+Why: docs/decisions/postgres.md#frozen-nodes-are-disconnected
 """
 
 from __future__ import annotations

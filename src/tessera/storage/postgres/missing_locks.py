@@ -5,7 +5,7 @@ run is discarded, the row is locked and the operation runs again. Stopping at ev
 run per row. So only the first run stops early, because most operations need a single lock. A later run
 continues until it tries to write, return or raise, and all the locks it missed are then taken together.
 
-Why: docs/decisions/postgres.md#a-verb-decides-only-by-rows-that-it-has-locked
+Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
 
 from __future__ import annotations

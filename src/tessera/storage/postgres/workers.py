@@ -4,7 +4,7 @@ Lease holders, claims and all other operations have separate pools, so that they
 Queued operations share their pool's next transaction, and larger batches cost less per operation. A second
 thread therefore starts work only when operations have waited a while or the queue is long.
 
-Why: docs/decisions/postgres.md#threads-in-three-groups
+Why: docs/decisions/postgres.md#three-thread-pools
 """
 
 from __future__ import annotations

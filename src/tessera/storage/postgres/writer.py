@@ -7,7 +7,7 @@ Writes are sent with the next round trip and checked together. If one changed no
 transaction rolls back. Counts, the commit marker and events are written last, so that contended locks are
 held only briefly.
 
-Why: docs/decisions/postgres.md#a-verb-decides-only-by-rows-that-it-has-locked
+Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ no reader uses it. When the WAL grows long, the thread forces a restart, which b
 milliseconds. The file is truncated only if readers have let it grow much larger, because truncating takes ten
 times as long and allocated space is cheaper to overwrite.
 
-Why: docs/decisions/sqlite.md#when-the-log-moves
+Why: docs/decisions/sqlite.md#checkpoints
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ A sleeping thread is woken once, either to lead or because its job is done. Thre
 tend to return together, so a leader waits briefly for them. Otherwise it would commit alone and they would
 need another sync.
 
-Why: docs/decisions/sqlite.md#one-connection-writes-and-callers-share-commits
+Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
 
 from __future__ import annotations

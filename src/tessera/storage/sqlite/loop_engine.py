@@ -15,7 +15,7 @@ that new requests are read in between. A high-priority operation (a heartbeat) r
 arrives. Only one does so between two turns, so that a burst still shares a commit. The rest are committed
 with the turn in which they run.
 
-Why: docs/decisions/sqlite.md#one-connection-writes-and-callers-share-commits
+Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
 
 from __future__ import annotations

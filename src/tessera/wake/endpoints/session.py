@@ -4,7 +4,7 @@ A wake is handed over only while the session is idle. It therefore starts its ow
 durable store instead of in a program that may exit. A wake that the session may already have is never sent
 again.
 
-Why: docs/decisions/wakes.md#an-agents-own-channel-first
+Why: docs/decisions/wakes.md#native-channels-first
 """
 
 from __future__ import annotations
