@@ -42,7 +42,7 @@ def run(path: str, nth: int, operation: str, request: bytes, now_us: int) -> Non
     apsw.connection_hooks.append(watch)
     with tessera.open(path, runtime=World(now_us=now_us).runtime()) as store:
         countdown.left = nth
-        store._door.call(operation, request)
+        store._transport.call(operation, request)
 
 
 def main(operation: str, request: str, now_us: str, *copies: str) -> None:

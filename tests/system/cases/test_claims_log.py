@@ -16,10 +16,10 @@ from tessera.lite.claim_message import decode
 from tessera.lite.models import ChunkInfo
 from tessera.lite.winner import winners
 from tessera.testing import World
-from tests.lite.ground import message, rows
 from tests.lite.hedera_stand_in import Network, running
+from tests.lite.log_helpers import message, rows
 from tests.lite.on_network import store_on, topic_of
-from tests.lite.workshop import ROLE, claims, fresh, furnish, messages, put, won
+from tests.lite.workspace_helpers import ROLE, claims, fresh, furnish, messages, put, won
 
 
 @pytest.fixture

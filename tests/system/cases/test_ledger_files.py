@@ -13,7 +13,7 @@ import pytest
 from tessera import messages
 from tessera.cli.message.views import certain_count
 from tessera.core.errors import IdempotencyConflict, TesseraError, Unavailable
-from tessera.messages import Mail, folders
+from tessera.messages import Mail, directories
 from tessera.messages.errors import IncompleteCoverage, LedgerDamaged, MessageCollision
 from tessera.messages.json_rows import Partial, Since
 from tessera.messages.json_rows import Unavailable as NoLedger
@@ -144,7 +144,7 @@ def test_l07_disk_error_during_send(
         failing = Failing(nth, number, lasting=True)
         before = {*bob.inbox()}
         with monkeypatch.context() as patch, messages.open(catalog) as sender:
-            patch.setattr(folders, "os", failing)
+            patch.setattr(directories, "os", failing)
             try:
                 sender.send(ALICE, BOB, f"message {nth}", idempotency_key=f"k{nth}")
             except Unavailable:

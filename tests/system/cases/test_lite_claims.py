@@ -13,7 +13,7 @@ from tessera.library import Tessera
 from tessera.lite.models import Claimed, NoTasks, Rejected
 from tessera.lite.winner import winners
 from tessera.testing import World
-from tests.lite.workshop import (
+from tests.lite.workspace_helpers import (
     ROLE,
     Steps,
     agents_key,

@@ -15,8 +15,8 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import StaleLease, TesseraError, Unavailable
+from tessera.core.runtime import real_runtime
 from tessera.models import Raw
 from tessera.queue.models import AskCounts, Claim, DefineQueue, Submit, TaskSpec
 from tessera.storage.sqlite.loop_engine import LoopEngine
@@ -71,7 +71,7 @@ def test_o01_persistent_lock_raises_unavailable(
     lease = harness.leased()
     holder = apsw.Connection(str(harness.path))
     holder.execute("begin immediate")
-    harness.store._door._engine._writer.connection.set_busy_timeout(50)
+    harness.store._transport._engine._writer.connection.set_busy_timeout(50)
     with pytest.raises(Unavailable, match="lock") as raised:
         harness.store.submit(lease.task_id, lease.fencing_token, 1, "key")
     holder.execute("rollback")
@@ -131,7 +131,7 @@ def test_o04_backup_includes_write_ahead_log(harness: StoreHarness, tmp_path: Pa
 
     The backup passes verification, and its counts match its tasks.
     """
-    harness.store._door._engine._writer.connection.execute("pragma wal_autocheckpoint = 0")
+    harness.store._transport._engine._writer.connection.execute("pragma wal_autocheckpoint = 0")
     tasks = {harness.enqueue() for _ in range(100)}
     processes = [start_python(DRAIN, str(harness.path), f"p{n}") for n in range(2)]
     for process in processes:

@@ -7,7 +7,7 @@ import sys
 import msgspec
 import pytest
 
-from tessera.core.clock_and_chance import real_runtime
+from tessera.core.runtime import real_runtime
 from tessera.wake import deliveries
 from tessera.wake.endpoints.tmux import TmuxEndpoint, target_of
 from tessera.wake.errors import InvalidRequest

@@ -11,8 +11,8 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unauthorized, Unavailable
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Receipt
 from tessera.storage.postgres.connection import ENGINE

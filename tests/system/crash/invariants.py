@@ -10,7 +10,7 @@ from typing import Any
 import tessera
 from tessera.core.names import EVENT_TYPES
 from tessera.core.states import CHILDREN, DEAD, DEPENDENCIES, DONE, ENDED, INPUT, LEASED, STATES, WAITING
-from tessera.storage.sqlite.readers import look_at_file
+from tessera.storage.sqlite.readers import query_file
 from tessera.testing import World
 from tessera.upkeep.verify import verify
 from tests.support import raw_sql
@@ -31,7 +31,7 @@ def assert_consistent(path: str, *, damaged: tuple[str, ...] = ()) -> None:
         with tessera.open(path, runtime=World().runtime()) as store:
             verified = store.verify()
     else:
-        verified = look_at_file(path, World().runtime(), verify, lambda *news: None)
+        verified = query_file(path, World().runtime(), verify, lambda *news: None)
     assert {finding.thing for finding in verified.findings} <= {f"task {task_id}" for task_id in damaged}, (
         verified.findings
     )

@@ -17,9 +17,9 @@ from typing import Any
 import msgspec
 
 import tessera
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidState, StaleLease, TesseraError, VersionConflict
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
 from tessera.testing import open_on_loop
 
 BEGIN_US = 1_800_000_000_000_000

@@ -12,7 +12,7 @@ from typing import Any
 if __name__ == "__main__":
     sys.path.insert(0, str(Path(__file__).parents[3]))
 
-from tests.alerts.rules import look_once
+from tests.alerts.rules import poll_once
 from tests.support import raw_sql
 from tests.system.crash.data_steps import DataSteps
 
@@ -148,8 +148,8 @@ class Scenario(DataSteps):
 
     def alerting(self) -> None:
         """Raise an alert for parked task b and dismiss it."""
-        runtime = self.store._door._runtime
-        self.step("raise alerts", lambda: [alert.alert_id for alert in look_once(self.store, runtime)])
+        runtime = self.store._transport._runtime
+        self.step("raise alerts", lambda: [alert.alert_id for alert in poll_once(self.store, runtime)])
         (alert_id,) = self.responses["raise alerts"]
         self.step("dismiss it", lambda: self.store.dismiss_alert(alert_id))
 

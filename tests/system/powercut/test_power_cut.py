@@ -15,8 +15,8 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import TesseraError
+from tessera.core.runtime import real_runtime
 from tessera.models import Raw
 from tessera.queue.models import Claim, DefineQueue, Lease, Submit, TaskSpec
 from tessera.storage.sqlite import wal

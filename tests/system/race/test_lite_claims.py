@@ -15,7 +15,7 @@ from tessera.lite.models import Claimed, NoTasks
 from tessera.lite.running_hash import GENESIS, entity, nanoseconds, running_hash
 from tessera.lite.winner import winners
 from tessera.testing import serving
-from tests.lite.workshop import assert_sound, claims, furnish, log_rows, put
+from tests.lite.workspace_helpers import assert_sound, claims, furnish, log_rows, put
 from tests.system.race.concurrency import LONG
 
 TASKS = 1_000 if LONG else 200

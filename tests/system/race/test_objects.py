@@ -96,7 +96,7 @@ def test_concurrent_identical_uploads_create_one_blob(handles: list[tessera.Tess
         race(number)
     assert len(events_of_type(handles[0], "blob_stored")) == len(rounds(5))
     handles[1].reap()
-    connection = handles[0]._door._engine._writer.connection
+    connection = handles[0]._transport._engine._writer.connection
     assert connection.execute("select count(*) from chunks").get == 2 * len(rounds(5))
     assert connection.execute("select count(*) from uploads").get == 0
 

@@ -11,8 +11,8 @@ import pytest
 
 import tessera
 from tessera.access.grants import OWNER
-from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
+from tessera.core.runtime import real_runtime
 from tessera.queue.models import AskCounts
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
