@@ -39,7 +39,7 @@ class StoreHarness:
 
     def raw(self, operation: str, body: bytes) -> Any:
         """Call an operation with a raw JSON body, bypassing the library's request building."""
-        return self.store._door.call(operation, body)
+        return self.store._transport.call(operation, body)
 
     def reopened(self) -> Tessera:
         """Close the store, open it again and return it."""

@@ -14,7 +14,7 @@ Tables = dict[str, list[dict[str, Any]]]
 
 def file_of(store: Tessera) -> apsw.Connection:
     """Open a separate connection to the store's file."""
-    return apsw.Connection(store._door._engine._writer.connection.filename)
+    return apsw.Connection(store._transport._engine._writer.connection.filename)
 
 
 def tables(store: Tessera) -> Tables:

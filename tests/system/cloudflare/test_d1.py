@@ -14,16 +14,16 @@ import pytest
 
 import tessera
 from benchmarks import d1 as costs
-from tessera.app import DirectDoor
-from tessera.core.clock_and_chance import real_runtime
+from tessera.app import LocalTransport
 from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.storage.d1 import copying, guards
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.engine import D1Engine, opened
-from tessera.storage.d1.holding import held
 from tessera.storage.d1.migrate import OWN, statements_of
-from tessera.storage.d1.statements import Asked, Part, prepared, spelled
+from tessera.storage.d1.statements import BoundStatement, Part, bind_values, prepared
+from tessera.storage.d1.store_locks import held
 from tessera.storage.d1.worker import Answer
 from tessera.storage.hints import Read
 from tessera.storage.sqlite.migrate import migrations
@@ -56,13 +56,16 @@ def test_every_statement_is_prepared(databases: Iterator[str]) -> None:
         if name == "lost":  # its parameter is a condition
             continue
         nulls = [None] * (1 if statement.as_rows else len(statement.params))
-        statements.append(spelled(f"explain {statement.text}", nulls))
-        if statement.telling:
+        statements.append(bind_values(f"explain {statement.text}", nulls))
+        if statement.compared_columns:
             read = Read(name, tuple(nulls))
-            checks = [*guards.unchanged({read: []}), *guards.small([spelled(statement.size(), nulls)] * 30)]
+            checks = [
+                *guards.unchanged({read: []}),
+                *guards.small([bind_values(statement.size(), nulls)] * 30),
+            ]
             if guards.compares_many(statement):
                 checks.append(guards.require(Part(statement.each_is_now(), ["[]"]), name))
-            statements += [Asked(f"{bound.text} limit 0", bound.values) for bound in checks]
+            statements += [BoundStatement(f"{bound.text} limit 0", bound.values) for bound in checks]
     assert max(len(bound.text) for bound in statements) < TEXT_BYTES_MAX
     assert max(len(bound.values) for bound in statements) < PARAMETERS_MAX
     for first in range(0, len(statements), STATEMENTS_PER_BATCH):
@@ -154,7 +157,7 @@ def test_a_store_is_copied_while_others_write(
     databases: Iterator[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A backup is a consistent snapshot, despite concurrent writes and the remains of a crashed backup."""
-    monkeypatch.setattr(copying, "_FEW", 5)
+    monkeypatch.setattr(copying, "_BLOCKING_CHANGES_MAX", 5)
     url, steps, done = next(databases), itertools.count(), list[str]()
     with tessera.open(url) as store, closing(Database(url, real_runtime())) as database:
 
@@ -168,9 +171,9 @@ def test_a_store_is_copied_while_others_write(
                 done.append(lease.task_id)
 
         _fill(store)
-        database.run([Asked(copying._CHANGES), *copying._noting()])
+        database.run([BoundStatement(copying._CHANGES), *copying._create_triggers()])
         work("copy", 0, 0)
-        assert database.run([Asked("select count(*) as rows from changes")]).rows == [[[0]]]
+        assert database.run([BoundStatement("select count(*) as rows from changes")]).rows == [[[0]]]
         assert store.backup(tmp_path / "backup.db", tell=work).verified.ok
         assert next(steps) > 40
         with tessera.open(tmp_path / "backup.db") as copy:
@@ -178,7 +181,9 @@ def test_a_store_is_copied_while_others_write(
             for task_id in done:
                 assert copy.task(task_id) == store.task(task_id)
                 assert copy.get_record("walls", task_id) == store.get_record("walls", task_id)
-        assert database.run([Asked("select name from sqlite_schema where name like 'changes%'")]).rows == [[]]
+        assert database.run(
+            [BoundStatement("select name from sqlite_schema where name like 'changes%'")]
+        ).rows == [[]]
 
 
 def test_a_blob_is_read_once_despite_concurrent_writes(
@@ -187,12 +192,12 @@ def test_a_blob_is_read_once_despite_concurrent_writes(
     """A blob's chunks are requested one at a time, because together they are too large for a Worker."""
     url, runtime, data = next(databases), real_runtime(), bytes(range(256)) * 9_000
     engine = D1Engine(url, runtime)
-    with Tessera(DirectDoor(engine, runtime)) as store, tessera.open(url) as other:
+    with Tessera(LocalTransport(engine, runtime)) as store, tessera.open(url) as other:
         other.define_queue("work")
         blob = store.put_blob(data)
         ask, before = engine.database.ask, engine.database.spent.round_trips
 
-        def run_after_a_write(batch: Sequence[Asked]) -> Answer:
+        def run_after_a_write(batch: Sequence[BoundStatement]) -> Answer:
             other.enqueue(queue="work", kind="k", brief={})
             return ask(batch)
 
@@ -209,10 +214,10 @@ def test_marks_of_old_processes_are_merged(databases: Iterator[str]) -> None:
     tessera.open(url).close()
     with closing(Database(url, real_runtime())) as database:
         for number in range(3):
-            database.run([spelled("insert into marks values (?1, 7, 0, ?2)", (f"old.{number}", number))])
+            database.run([bind_values("insert into marks values (?1, 7, 0, ?2)", (f"old.{number}", number))])
         with tessera.open(url) as store:
             store.define_queue("work")
-        marks = database.run([Asked("select number from marks order by writer")])
+        marks = database.run([BoundStatement("select number from marks order by writer")])
         assert marks.rows == [[[21], [1]]]
 
 
@@ -238,15 +243,18 @@ def test_an_older_store_is_upgraded(databases: Iterator[str]) -> None:
     version, name, text = migrations()[0]
     statements = [*statements_of(text), *OWN]
     database.run(
-        [*map(Asked, statements), spelled("insert into migrations values (?1, ?2, 0)", (version, name))]
+        [
+            *map(BoundStatement, statements),
+            bind_values("insert into migrations values (?1, ?2, 0)", (version, name)),
+        ]
     )
-    database.run([Asked("insert or replace into meta (name, value) values ('store_id', 'st_old')")])
+    database.run([BoundStatement("insert or replace into meta (name, value) values ('store_id', 'st_old')")])
     database.close()
     schemas = []
     for url in (old, new):
         tessera.open(url).close()
         database = Database(url, real_runtime())
-        schemas.append(database.run([Asked(COLUMNS), Asked(INDEXES)]).rows)
+        schemas.append(database.run([BoundStatement(COLUMNS), BoundStatement(INDEXES)]).rows)
         database.close()
     assert schemas[0] == schemas[1]
 

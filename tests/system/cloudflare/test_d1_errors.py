@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
-from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US
+from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, SECOND_US
 from tessera.core.names import VERSION
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.settings import from_environ
 from tessera.library import Tessera
 from tessera.storage.d1.engine import D1Engine
@@ -135,7 +135,7 @@ def test_a_failing_migration_gives_up(urls, runtime, world, response, reason) ->
         cloudflare.intercept = fail_writes
         with pytest.raises(Unavailable, match=reason):
             tessera.open(cloudflare.url, runtime=runtime)
-    assert world.elapsed_us < 2 * PATIENCE_SECONDS_MAX * SECOND_US
+    assert world.elapsed_us < 2 * DATABASE_WAIT_SECONDS_MAX * SECOND_US
 
 
 def test_an_operation_cannot_commit_after_catching_a_failed_read(cloudflare, engine) -> None:
@@ -180,7 +180,7 @@ def test_a_slow_operation_is_retried_after_a_conflict(cloudflare, store, other, 
 
     def interfere(body: bytes) -> None:
         if is_write(body) and not world.elapsed_us:
-            world.pass_seconds(2 * PATIENCE_SECONDS_MAX)
+            world.pass_seconds(2 * DATABASE_WAIT_SECONDS_MAX)
             other.define_queue(queue, weight=2)
 
     cloudflare.intercept = interfere

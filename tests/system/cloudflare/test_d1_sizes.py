@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.storage.d1 import worker

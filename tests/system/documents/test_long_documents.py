@@ -9,7 +9,7 @@ import pytest
 
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
-from tessera.service.request_parsing import Headers, ask_of_body
+from tessera.service.request_parsing import Headers, params_from_body
 from tessera.surface import SURFACE
 
 
@@ -48,7 +48,7 @@ def test_the_duplicate_key_scan_is_faster_than_parsing(filling: bytes) -> None:
     brief = b'{"kind": [%s{}]}' % (filling * ((1 << 20) // len(filling)))
     body = b'{"queue": "q", "kind": "k", "brief": %s}' % brief
     start = time.process_time()
-    ask_of_body(SURFACE["enqueue"], {}, {}, Headers(()), body)
+    params_from_body(SURFACE["enqueue"], {}, {}, Headers(()), body)
     between = time.process_time()
     json.loads(body, object_pairs_hook=list)
     assert between - start < (time.process_time() - between) / 3

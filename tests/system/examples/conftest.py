@@ -10,8 +10,8 @@ import pytest
 from examples.stdlib_swarm.plan import REPORT, Keys, Plan, plan_for, set_up
 from examples.stdlib_swarm.reviewer import Reviewer
 from examples.stdlib_swarm.summary import Evidence, Run, evidence
-from examples.stdlib_swarm.swarm import Strike
-from examples.stdlib_swarm.worker import worker_at
+from examples.stdlib_swarm.swarm import KilledWorker
+from examples.stdlib_swarm.worker import create_worker
 from tessera.library import Tessera
 from tessera.testing import World, temporary_store
 
@@ -26,13 +26,13 @@ class InProcessSwarm:
         self.world = world
         self.plan: Plan = plan_for(packages)
         self.keys: Keys = set_up(store, self.plan)
-        self.worker = worker_at(store.as_key(self.keys.worker), "worker-1")
+        self.worker = create_worker(store.as_key(self.keys.worker), "worker-1")
         self.reviewer = Reviewer(store.as_key(self.keys.reviewer), thinking_seconds=0)
 
     def step(self) -> None:
         """Process one task. If none is ready, let the reviewer poll and advance the clock by a second."""
         if self.worker.run_once() is None:
-            self.reviewer.look()
+            self.reviewer.poll()
             self.world.pass_seconds(1)
 
     def finish(self) -> None:
@@ -40,7 +40,7 @@ class InProcessSwarm:
         while self.store.task(REPORT).state != "done":
             self.step()
 
-    def strike(self) -> Strike:
+    def killed(self) -> KilledWorker:
         """Simulate a killed worker: claim a file task and let its lease expire."""
         while True:
             lease = self.store.as_key(self.keys.worker).claim("study", "worker-9", ["file"])
@@ -51,15 +51,15 @@ class InProcessSwarm:
                 self.step()
             else:
                 self.world.pass_seconds(LAPSE_SECONDS)
-                return Strike("worker-9", lease.task_id, lease.fencing_token, lease.brief["file"])
+                return KilledWorker("worker-9", lease.task_id, lease.fencing_token, lease.brief["file"])
 
     def run(self, directory: Path) -> Run:
         """Run the whole demo and write its report to `directory`."""
-        strike = self.strike()
+        killed = self.killed()
         self.finish()
         for name, file in self.store.results(REPORT)[-1].output["files"].items():
             (directory / name).write_text(file["text"], encoding="utf-8")
-        return Run(self.plan.tasks, strike, self.keys.reviewer_id, seconds=1)
+        return Run(self.plan.tasks, killed, self.keys.reviewer_id, seconds=1)
 
 
 @pytest.fixture

@@ -115,5 +115,5 @@ def test_an_api_error_is_thrown(service: Running, built: Path) -> None:
     refused = run_node("build/worker.js", "mine", cwd=built, **store)
 
     assert refused.returncode == 1
-    assert "Refused: forbidden: " in refused.stderr
+    assert "TesseraError: forbidden: " in refused.stderr
     assert key not in refused.stdout + refused.stderr

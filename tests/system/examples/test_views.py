@@ -6,20 +6,20 @@ from io import StringIO
 
 from rich.console import Console
 
-from examples.stdlib_swarm.views import view_on
-from examples.stdlib_swarm.watch import Look
+from examples.stdlib_swarm.views import open_view
+from examples.stdlib_swarm.watch import Snapshot
 from tessera.queue.models import QueueCounts
 
 
-def look(seconds: float, done: int, news: list[str] | None = None) -> Look:
+def look(seconds: float, done: int, news: list[str] | None = None) -> Snapshot:
     queues = {"study": QueueCounts(leased=2, done=done, ready=8 - done)}
-    return Look(seconds, expected=10, queues=queues, doing={"worker-1": "json/[x].py"}, news=news or [])
+    return Snapshot(seconds, expected=10, queues=queues, doing={"worker-1": "json/[x].py"}, news=news or [])
 
 
 def test_at_most_one_line_per_second() -> None:
     """Messages between two lines are added to the next line, and unchanged lines are not repeated."""
     console = Console(file=StringIO(), width=40)
-    with view_on(console) as view:
+    with open_view(console) as view:
         for seconds, done, news in [
             (0, 0, []),
             (0.4, 1, ["a"]),
@@ -41,7 +41,7 @@ def test_at_most_one_line_per_second() -> None:
 def test_live_view_on_a_terminal() -> None:
     """A terminal shows six counts per queue, progress, each worker's task and messages, ignoring markup."""
     console = Console(file=StringIO(), width=100, height=40, force_terminal=True, color_system=None)
-    with view_on(console) as view:
+    with open_view(console) as view:
         view.show(look(3, 4, ["worker-1 failed at [bold]x"]))
 
     assert isinstance(console.file, StringIO)

@@ -10,7 +10,7 @@ import pytest
 
 from examples.stdlib_swarm.plan import REPORT, plan_for
 from examples.stdlib_swarm.work import WAVE, act
-from examples.stdlib_swarm.worker import worker_at
+from examples.stdlib_swarm.worker import create_worker
 from tessera.core.errors import Forbidden
 from tessera.queue.models import Lease
 from tessera.worker import Split
@@ -67,7 +67,7 @@ def test_staged_failure_is_retried(swarm_on: SwarmOn) -> None:
     task = swarm.store.task(task_id)
     failed, succeeded = swarm.store.results(task_id)
 
-    assert task.brief["file"] == swarm.plan.stumbles_on
+    assert task.brief["file"] == swarm.plan.failing_file
     assert (failed.ok, succeeded.ok) == (False, True)
     assert (failed.error or "").startswith("OSError: ")
 
@@ -75,7 +75,7 @@ def test_staged_failure_is_retried(swarm_on: SwarmOn) -> None:
 def test_rejected_package(swarm_on: SwarmOn) -> None:
     """If the reviewer rejects a package, its files are skipped and the report gives the reason."""
     swarm = swarm_on("json", "tomllib")
-    parked = f"study-{swarm.plan.asks_first}"
+    parked = f"study-{swarm.plan.approval_package}"
     while swarm.store.task(parked).wait_reason != "input":
         swarm.step()
     with pytest.raises(Forbidden):
@@ -85,7 +85,7 @@ def test_rejected_package(swarm_on: SwarmOn) -> None:
     swarm.finish()
     page = swarm.store.results(REPORT)[-1].output["files"]["report.md"]["text"]
 
-    assert "was not studied, as the reviewer wished: another day" in page
+    assert "was skipped at the reviewer's request: another day" in page
 
 
 def test_a_stopped_worker_releases_its_task(swarm_on: SwarmOn) -> None:
@@ -95,7 +95,7 @@ def test_a_stopped_worker_releases_its_task(swarm_on: SwarmOn) -> None:
         task for task in swarm.store.tasks("study", "ready", "file").tasks if not task.brief["stumble"]
     ]:
         swarm.step()
-    slow = worker_at(swarm.store.as_key(swarm.keys.worker), "slow", seconds_per_line=3600)
+    slow = create_worker(swarm.store.as_key(swarm.keys.worker), "slow", seconds_per_line=3600)
     running = threading.Thread(target=slow.run)
     running.start()
     while not (

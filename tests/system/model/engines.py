@@ -8,7 +8,7 @@ from itertools import count
 from pathlib import Path
 
 import tessera
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.runtime import Runtime
 from tessera.testing_postgres import database
 from tests.system.cloudflare.databases import Databases
 

@@ -173,7 +173,7 @@ def test_invalid_keys_are_rejected(populated: StoreHarness, operation: str) -> N
     populated.world.pass_seconds(DAY_SECONDS)
     for key in (populated.store.as_key("nobody's"), revoked, expired):
         for request in (body(operation), b"no request at all"):
-            refused(populated, "unauthorized", key._door.call, operation, request)
+            refused(populated, "unauthorized", key._transport.call, operation, request)
 
 
 def test_arbitrary_strings_are_unauthorized(harness: StoreHarness) -> None:

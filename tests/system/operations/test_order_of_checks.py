@@ -36,7 +36,7 @@ def call(store: Any, operation: str, task_id: str, token: object, *, bad: bool =
     """Call a lease operation with a raw JSON body, which is invalid if `bad` is set."""
     fields = LEASE_OPERATIONS[operation][bad]
     request = {"task_id": task_id, "fencing_token": token, **fields}
-    return store._door.call(operation, json.dumps(request).encode())
+    return store._transport.call(operation, json.dumps(request).encode())
 
 
 @pytest.mark.parametrize("operation", LEASE_OPERATIONS)

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from tessera.alerts import node_role, stored_alerts
-from tessera.alerts.detection import Known, detect
+from tessera.alerts.detection import DetectorState, detect
 from tessera.alerts.rules_file import Channel, Rule, Rules
 from tessera.core import limits
 from tessera.library import Tessera
 from tessera.lite.models import Claimed
 from tessera.testing import temporary_store
-from tests.lite.workshop import ROLE, Steps, furnish, next_of, put
+from tests.lite.workspace_helpers import ROLE, Steps, furnish, next_of, put
 from tests.system.sizes.queue_fixture import QUEUE_SETTINGS, QueueFixture, chunks, nonzero
 from tests.system.sizes.table import case
 
@@ -112,22 +112,22 @@ def one_import_request(fixture: QueueFixture, size: int) -> None:
 
 
 def _deliver_alerts(
-    fixture: QueueFixture, about: str, known: Known
-) -> tuple[list[stored_alerts.Sent], Known]:
+    fixture: QueueFixture, about: str, known: DetectorState
+) -> tuple[list[stored_alerts.Delivery], DetectorState]:
     """Run the notifier's transactions until nothing is due; return the messages that it would send."""
     engine = fixture.store.door._engine
     rule = Rule(about, (fixture.queue,), ("desk",), None, 0, None)
     rules = Rules("alerts.toml", {"desk": Channel("desk")}, (rule,), None)
     assert engine.submit(node_role.take_role, "node").result()
-    messages: list[stored_alerts.Sent] = []
+    messages: list[stored_alerts.Delivery] = []
     while True:
         found = engine.read(detect, rules, known, False)
         is_caught_up, known = found.place == known.place, found.known
         if found.changes or found.over:
-            assert engine.submit(stored_alerts.store_found, "node", found).result()
+            assert engine.submit(stored_alerts.save_poll, "node", found).result()
         elif due := found.due.get("desk"):
-            sent = engine.submit(stored_alerts.begin_to_send, "node", "desk", due, found.messages).result()
-            engine.submit(stored_alerts.end_to_send, "desk", sent, True, True).result()
+            sent = engine.submit(stored_alerts.begin_delivery, "node", "desk", due, found.messages).result()
+            engine.submit(stored_alerts.finish_delivery, "desk", sent, True, True).result()
             messages += sent
         elif is_caught_up:
             return messages, known
@@ -141,7 +141,7 @@ def questions_time_out_together(fixture: QueueFixture, size: int) -> None:
         lambda lease: fixture.store.park(lease.task_id, lease.fencing_token, "which one?", 1), leases
     )
     assert len(fixture.store.questions(queue=fixture.queue, limit=limits.PAGE_MAX).questions) == size
-    opened, known = _deliver_alerts(fixture, "question", Known())
+    opened, known = _deliver_alerts(fixture, "question", DetectorState())
     assert [message.is_end for message in opened] == [False] * size
     fixture.world.pass_seconds(1)
     fixture.store.reap()
@@ -153,7 +153,7 @@ def questions_time_out_together(fixture: QueueFixture, size: int) -> None:
 @case("alerts", "dismiss_tasks")
 def tasks_die_together(fixture: QueueFixture, size: int) -> None:
     """Tasks with the same error share one alert, which closes when they are dismissed."""
-    _, known = _deliver_alerts(fixture, "dead", Known())
+    _, known = _deliver_alerts(fixture, "dead", DetectorState())
     ids = fixture.dead(size)
     opened, known = _deliver_alerts(fixture, "dead", known)
     fixture.store.dismiss_tasks(ids)
