@@ -117,7 +117,7 @@ def test_interrupted_and_run_again(tmp_path: Path) -> None:
             process.send_signal(signal.SIGINT)
             _, errors = process.communicate(timeout=TIMEOUT_SECONDS)
 
-        assert (process.returncode, errors) == (130, "interrupted: every worker was told to end\n")
+        assert (process.returncode, errors) == (130, "interrupted: all workers were stopped\n")
         assert processes_of(tmp_path) == []
 
 
@@ -175,5 +175,8 @@ def test_an_unrelated_directory_is_rejected(tmp_path: Path) -> None:
     result = subprocess.run(command(tmp_path), cwd=ROOT, capture_output=True, text=True, check=False)
 
     assert result.returncode == 1
-    assert result.stderr == f"error: {tmp_path} was not made by this demo: choose another folder with --out\n"
+    assert (
+        result.stderr
+        == f"error: {tmp_path} was not created by this demo: choose another directory with --out\n"
+    )
     assert [entry.name for entry in tmp_path.iterdir()] == ["thesis.txt"]

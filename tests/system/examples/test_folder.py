@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from examples.stdlib_swarm.folder import NotOurs, demo_folder
+from examples.stdlib_swarm.directory import DirectoryUnavailable, demo_directory
 
 
 def test_a_new_directory(tmp_path: Path) -> None:
     """A missing directory is created with its parents, and an empty one is accepted."""
     (tmp_path / "empty").mkdir()
     for path in (tmp_path / "a" / "b", tmp_path / "empty"):
-        with demo_folder(path) as directory:
+        with demo_directory(path) as directory:
             assert directory == path
 
 
@@ -22,17 +22,17 @@ def test_the_directory_of_an_earlier_run_is_emptied(tmp_path: Path) -> None:
     precious = tmp_path / "precious"
     precious.mkdir()
     (precious / "file").touch()
-    with demo_folder(tmp_path / "demo") as directory:
+    with demo_directory(tmp_path / "demo") as directory:
         (directory / "store.db").touch()
         (directory / "deep" / "er").mkdir(parents=True)
         (directory / "link").symlink_to(precious)
 
-    with demo_folder(tmp_path / "demo") as directory:
+    with demo_directory(tmp_path / "demo") as directory:
         assert sorted(entry.name for entry in directory.iterdir()) == [".gitignore", ".tessera-demo"]
     assert (precious / "file").exists()
 
 
-@pytest.mark.parametrize("kind", ["folder", "file"])
+@pytest.mark.parametrize("kind", ["directory", "file"])
 def test_anything_else_is_rejected(tmp_path: Path, kind: str) -> None:
     """A file, or a non-empty directory without the demo's marker, is rejected and left unchanged."""
     path = tmp_path / "work"
@@ -40,15 +40,15 @@ def test_anything_else_is_rejected(tmp_path: Path, kind: str) -> None:
     existing.parent.mkdir(exist_ok=True)
     existing.write_text("years")
 
-    with pytest.raises(NotOurs), demo_folder(path):
+    with pytest.raises(DirectoryUnavailable), demo_directory(path):
         pass
     assert existing.read_text() == "years"
 
 
 def test_concurrent_runs_are_rejected(tmp_path: Path) -> None:
     """A second run cannot use a directory that is in use."""
-    with demo_folder(tmp_path) as directory:
+    with demo_directory(tmp_path) as directory:
         (directory / "store.db").touch()
-        with pytest.raises(NotOurs), demo_folder(tmp_path):
+        with pytest.raises(DirectoryUnavailable), demo_directory(tmp_path):
             pass
         assert (directory / "store.db").exists()

@@ -103,4 +103,7 @@ def test_remarks() -> None:
     """The remarks list the files that could not be analyzed."""
     odd = merge("odd", [study(b"def f(:\n", "odd")], [], missing=2)
 
-    assert findings([odd]).remarks == ["odd: 2 files could not be studied", "odd is no Python: SyntaxError"]
+    assert findings([odd]).remarks == [
+        "odd: 2 files could not be analyzed",
+        "odd is not valid Python: SyntaxError",
+    ]

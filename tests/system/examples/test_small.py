@@ -21,10 +21,13 @@ EXAMPLES = Path(__file__).parents[3] / "examples"
     ("name", "lines"),
     [
         ("hello.py", ["Hello, world!", "is done; its receipt is"]),
-        ("human_approval.py", ["Send this to the team?", "may not answer itself", "the task is done"]),
-        ("limits.py", ["12 calls are done; no account asked more than 2 times at once"]),
+        ("human_approval.py", ["Send this to the team?", "cannot approve its own task", "the task is done"]),
+        ("limits.py", ["12 calls are done; peak concurrency per account: 2"]),
         ("map_reduce.py", ["'swarm': 2", "4 tasks are done; the receipt is"]),
-        ("pipeline.py", ["waits for 3 others", "Warmest: cairo; without atlantis", "after 2 tries"]),
+        (
+            "pipeline.py",
+            ["is waiting for 3 dependencies", "Warmest: cairo; no data for atlantis", "after 2 attempts"],
+        ),
     ],
 )
 def test_small_examples_run(name: str, lines: list[str], tmp_path: Path) -> None:
@@ -61,8 +64,8 @@ def test_coding_swarm(tmp_path: Path) -> None:
     )
 
     assert (process.returncode, process.stderr) == (0, "")
-    assert "A scout that wants to write: the API key lacks" in process.stdout
-    assert process.stdout.count("The merger may not say so itself (scope_denied); the maintainer does.") == 3
+    assert "The scout cannot claim write tasks: the API key lacks" in process.stdout
+    assert process.stdout.count("Self-approval rejected (scope_denied); the maintainer approves.") == 3
     assert process.stdout.count("\nChore: ") == 3
     assert list(tmp_path.iterdir()) == []
 
@@ -118,7 +121,11 @@ def test_shell_worker_that_fails(run_shell_worker: Any, command: str) -> None:
     [
         ([], "k", "usage: TESSERA_KEY=... sh shell_worker.sh URL QUEUE COMMAND..."),
         (["http://127.0.0.1:1", "q"], "k", "usage: "),
-        (["http://127.0.0.1:1", "q", "cat"], "", "TESSERA_KEY: holds no key: tessera keys issue"),
+        (
+            ["http://127.0.0.1:1", "q", "cat"],
+            "",
+            "TESSERA_KEY: not set. Create a key with: tessera keys issue",
+        ),
     ],
 )
 def test_shell_worker_prints_usage(arguments: list[str], key: str, expected: str) -> None:

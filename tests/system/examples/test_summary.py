@@ -73,7 +73,7 @@ CORRUPTIONS: dict[str, tuple[Callable[[Evidence], Evidence], str]] = {
         "receipts verify",
     ),
     "a token was issued twice": (token_issued_twice, "one winner each"),
-    "a lease vanished": (lambda evidence: without(evidence, "split"), "have an end in the log"),
+    "a lease vanished": (lambda evidence: without(evidence, "split"), "have a recorded end"),
     "a success counts twice": (
         lambda evidence: replace(
             evidence, results=[*evidence.results, next(result for result in evidence.results if result.ok)]
@@ -111,13 +111,13 @@ def test_report_on_disk_was_changed(completed_run: CompletedRun, tmp_path: Path)
     shutil.copytree(directory, tmp_path, dirs_exist_ok=True)
     (tmp_path / "report.md").write_text("All is well.")
 
-    assert failed_checks(evidence, run, tmp_path) == ["1 report files have the hashes in their receipt"]
+    assert failed_checks(evidence, run, tmp_path) == ["1 report files match the hashes in their receipt"]
 
 
 def test_no_worker_was_killed(completed_run: CompletedRun) -> None:
     """A run in which no worker was killed during a lease fails that check."""
     evidence, run, directory = completed_run
 
-    assert failed_checks(evidence, replace(run, strike=None), directory) == [
-        "a worker was killed in the middle of a lease"
+    assert failed_checks(evidence, replace(run, killed=None), directory) == [
+        "a worker was killed while holding a lease"
     ]
