@@ -1,42 +1,48 @@
-# Everything a developer or a newcomer runs. `make` alone lists it.
+# Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
-.PHONY: help demo test system-programs tmux postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check format docs \
+.PHONY: help demo quick test system-programs tmux postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
 	suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
 BIN := .venv/bin
 BACKEND ?= store
-# Hundreds of processes start here: each would compile all it loads if none may keep that.
+# Tests start hundreds of processes, which would each recompile their modules without bytecode caching.
 unexport PYTHONDONTWRITEBYTECODE
-# Most tests wait for another process, a terminal or a disk, so a few more than there are cores.
+# Most tests wait for another process, a terminal or a disk, so use more processes than cores.
 PROCESSES ?= 3
-# Syncs and new files take a fifth of the tests' processor time. So where there is room, `make test` keeps the files
-# of tests/ in memory. The suite and the long forms use the disk.
+# Syncs and file creation take a fifth of the tests' CPU time, so tests/ uses a RAM disk if there is room.
+# The conformance suite and the long tests use the real disk.
 IN_MEMORY ?= $(shell df -Pk /dev/shm 2> /dev/null | awk 'NR == 2 && $$4 > 4000000' | grep -q . \
 	&& ! grep -q ' /dev/shm .*noexec' /proc/mounts && echo TMPDIR=/dev/shm)
-# How often `make agents` runs each scene.
+# How often `make agents` runs each scenario.
 TIMES ?= 50
-# A service elsewhere is restarted by the suite, so by default its tests run one after another.
+# The suite restarts an external service, so it runs serially by default.
 SUITE_PROCESSES ?= 0
 SUITE ?= conformance
-# What `make test` runs of the suite through the Cloudflare Worker: tools, pages and files.
+# The conformance tests that `make test` runs through the Cloudflare Worker.
 THROUGH_THE_EDGE := $(addprefix conformance/,service/test_t11_mcp.py service/test_t22_pages.py test_st03_objects.py)
-# And on Cloudflare D1, where the whole suite takes some minutes: make suite BACKEND=d1
+# Those that it runs on D1. The whole suite takes several minutes there: make suite BACKEND=d1
 ON_D1 := $(addprefix conformance/,test_t05_fencing.py test_t08_split.py)
-# What `make check` runs, and `make test` with it, once.
+# The tests that `make check` runs. `make test` does not repeat them.
 CHECKED := tests/system/repository/test_source_rules.py tests/system/repository/test_docs.py
-# $(call needs,WHO,PROGRAMS): root gets the missing ones installed, others are told of them.
+# The tests that `make quick` runs.
+QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover records files recall triage \
+	retention mcp cli/test_front_page.py cli/test_help.py system/test_import_cycles.py)
+# $(call needs,WHO,PROGRAMS): install missing programs as root; otherwise report them.
 needs = @for program in $(2); do command -v $$program > /dev/null \
 	|| { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y $$program > /dev/null; } \
 	|| { echo "$(1) need $$program: install it (apt-get install $$program, brew install $$program)"; exit 1; }; done
 
-help:  ## this list
+help:  ## list the commands
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 demo: .venv/base  ## a small swarm studies Python's standard library: about half a minute once installed
 	$(BIN)/python -m examples.stdlib_swarm
 
-test:  ## everything that must hold, in its short form
+quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or PostgreSQL
+	$(IN_MEMORY) $(BIN)/python -m pytest $(QUICK) -m 'not external' --numprocesses 2 --dist loadfile
+
+test:  ## run all checks and tests
 	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare
 	$(IN_MEMORY) $(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
 		$(addprefix --ignore ,$(CHECKED))
@@ -46,7 +52,7 @@ test:  ## everything that must hold, in its short form
 	$(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
 	$(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
-# One after another, for apt-get takes a lock.
+# Run serially, because apt-get takes a lock.
 system-programs:
 	$(MAKE) --no-print-directory --jobs 1 tmux postgres chromium
 
@@ -60,9 +66,9 @@ postgres:
 browser: .venv/dev .venv/axe chromium
 
 chromium:
-	$(call needs,the tests of the pages,chromium)
+	$(call needs,the web UI tests,chromium)
 
-pictures: browser  ## take the pictures of the pages anew that the guide shows
+pictures: browser  ## retake the web UI screenshots for the guide
 	$(BIN)/python -m tests.service.browser.pictures
 
 typescript: .venv/dev .venv/typescript
@@ -71,18 +77,20 @@ agent-programs: .venv/agents/installed
 
 cloudflare: .venv/cloudflare/installed
 
-check: .venv/dev  ## format, lint, types, imports, tidiness
+check: lint  ## lint, and test the docs and source conventions
+	$(BIN)/python -m pytest $(CHECKED)
+
+lint: .venv/dev  ## check formatting, lint rules, types and import layers
 	$(BIN)/ruff format --check --quiet .
 	$(BIN)/ruff check --quiet .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache > .venv/imports.txt || (cat .venv/imports.txt; exit 1)
-	$(BIN)/python -m pytest $(CHECKED)
 
-format: .venv/dev  ## put every file into its form
+format: .venv/dev  ## format the code
 	$(BIN)/ruff format --quiet .
 	$(BIN)/ruff check --fix --quiet .
 
-docs: .venv/dev  ## write the generated pages anew: states, errors, verbs
+docs: .venv/dev  ## regenerate the reference pages and generated source
 	$(BIN)/python -m docs.public_models
 	$(BIN)/python -m docs.asynchronous
 	$(BIN)/python -m docs.generate
@@ -97,13 +105,13 @@ edge: .venv/dev cloudflare  ## the tests of the service, through its Cloudflare 
 suite-stub: .venv/dev  ## show that every conformance test fails on an empty backend
 	$(BIN)/python -m conformance.stub
 
-lock-suite: .venv/dev  ## record the hashes of the conformance suite, on purpose
+lock-suite: .venv/dev  ## accept changes to the conformance suite
 	$(BIN)/python -m conformance.lock
 
-agents: .venv/dev tmux agent-programs  ## scenes with agent programs, each TIMES=50 times, and five releases of tmux
+agents: .venv/dev tmux agent-programs  ## scenarios with real agent programs, each TIMES=50 times, and five releases of tmux
 	$(BIN)/python -m interop.agents --times $(TIMES) --processes $(PROCESSES)
 
-mcp-conformance: .venv/dev .venv/mcp  ## the protocol's own suite and the inspector, on /mcp
+mcp-conformance: .venv/dev .venv/mcp  ## the official MCP conformance suite and inspector, on /mcp
 	$(BIN)/python -m pytest interop/mcp
 
 bench: bench-peers tmux agent-programs  ## measure what docs/performance.md claims
@@ -126,14 +134,14 @@ bench: bench-peers tmux agent-programs  ## measure what docs/performance.md clai
 	$(BIN)/python -m benchmarks.messages .
 	$(BIN)/python -m benchmarks.enqueue_files
 
-bench-peers: .venv/bench .venv/peers/installed postgres  ## Tessera beside seven other queues
+bench-peers: .venv/bench .venv/peers/installed postgres  ## compare Tessera with seven other queues
 	$(call needs,the benchmarks,wrk beanstalkd nats-server redis-server)
 	$(BIN)/python -m benchmarks.peers
 
-bench-postgres: .venv/dev .venv/bench  ## measure what docs/guides/postgres.md claims, beside other queues on PostgreSQL
+bench-postgres: .venv/dev .venv/bench  ## compare Tessera with other queues on PostgreSQL
 	$(BIN)/python -m benchmarks.postgres
 
-soak: .venv/dev  ## the long form of the racing, dying and power-cut tests, and a year of work
+soak: .venv/dev  ## run the long race, crash and power-cut tests, and a simulated year
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/system/model tests/system/sizes tests/system/race tests/system/cases tests/system/crash tests/system/powercut tests/messages tests/wake \
 		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm/test_kills.py
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/upkeep/test_year.py --capture=no
@@ -141,7 +149,7 @@ soak: .venv/dev  ## the long form of the racing, dying and power-cut tests, and 
 chaos: .venv/dev  ## kill and freeze nodes, workers and the database under load, on BACKEND=store or postgres
 	TESSERA_LONG=1 TESSERA_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(BIN)/python -m pytest tests/system/chaos -k $(BACKEND) -vv
 
-clean:  ## remove what was installed and made
+clean:  ## remove installed and generated files
 	rm -rf .venv demo build .pytest_cache .mypy_cache .ruff_cache .hypothesis
 
 .venv/base: pyproject.toml constraints.txt
@@ -150,7 +158,7 @@ clean:  ## remove what was installed and made
 	touch $@
 
 .venv/axe: Makefile
-	@command -v npm > /dev/null || { echo "the tests of the pages need npm, for axe-core: install node"; exit 1; }
+	@command -v npm > /dev/null || { echo "the web UI tests need npm, for axe-core: install node"; exit 1; }
 	npm install --silent --no-fund --no-audit --prefix $@ axe-core@4.14.1
 	touch $@
 
@@ -161,7 +169,7 @@ clean:  ## remove what was installed and made
 	touch $@
 
 .venv/mcp: interop/mcp/package.json
-	@command -v npm > /dev/null || { echo "the protocol's own suite needs npm: install node"; exit 1; }
+	@command -v npm > /dev/null || { echo "the MCP suite needs npm: install node"; exit 1; }
 	mkdir -p $@ && cp $^ $@
 	npm install --silent --no-fund --no-audit --no-package-lock --prefix $@
 	touch $@
@@ -173,7 +181,7 @@ clean:  ## remove what was installed and made
 	XDG_DATA_HOME=$(CURDIR)/$(@D)/data $(BIN)/python -m tests.system.agents.adapters & adapters=$$!; \
 		npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D) && wait $$adapters
 	@for program in claude codex opencode; do $(@D)/node_modules/.bin/$$program --version > /dev/null \
-		|| { echo "$$program does not run here: the release in $< may have no program for $$(uname -sm)"; exit 1; }; done
+		|| { echo "$$program does not run here: the version in $< may have no build for $$(uname -sm)"; exit 1; }; done
 	touch $@
 
 .venv/cloudflare/installed: tests/system/cloudflare/package.json

@@ -1,4 +1,4 @@
-"""What every test may use: a scripted world, and a store on it that must recount at the end."""
+"""Shared fixtures: a simulated clock, a temporary store, and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -16,15 +16,18 @@ from tessera.testing_postgres import Server, database
 from tests.support.slow_files import LONG_ONES
 
 TESTS = Path(__file__).parent
-os.environ["TESSERA_WAKE_FIND"] = "none"  # no test's service looks at the agents that run on this machine
+os.environ["TESSERA_WAKE_FIND"] = "none"  # keep wake services from discovering real agents on this machine
 
-# A busy machine makes no test fail: how long an example takes, or its making, is no claim of ours.
+# Disable Hypothesis's time limits, so that a busy machine cannot fail a test.
 settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("patient")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Put the long files first; within a file, and among the others, nothing moves."""
+    """Run the slowest files first, and mark the tests that need PostgreSQL as `external`."""
+    for item in items:
+        if "postgres" in item.fixturenames:
+            item.add_marker("external")
     order = {TESTS / name: place for place, name in enumerate(LONG_ONES)}
     items.sort(key=lambda item: order.get(item.path, len(order)))
 
@@ -46,20 +49,20 @@ def default_signals() -> Iterator[None]:
 
 @pytest.fixture
 def world() -> World:
-    """A clock that moves when told."""
+    """A simulated clock that advances only on request."""
     return World()
 
 
 @pytest.fixture
 def store(world: World) -> Iterator[tessera.Tessera]:
-    """A new store on the world's clock."""
+    """A new store on the simulated clock. Its counts are verified afterwards."""
     with temporary_store(world) as store:
         yield store
 
 
 @pytest.fixture(scope="session")
 def postgres() -> Iterator[str]:
-    """The DSN of a real PostgreSQL: that of TESSERA_TEST_DSN, else one started for this process."""
+    """The DSN of a PostgreSQL server: TESSERA_TEST_DSN, or else a server started for this process."""
     if given := os.environ.get("TESSERA_TEST_DSN"):
         yield given
         return
@@ -69,6 +72,6 @@ def postgres() -> Iterator[str]:
 
 @pytest.fixture
 def dsn(postgres: str) -> Iterator[str]:
-    """The DSN of an empty database of the test's own."""
+    """The DSN of a new, empty database."""
     with database(postgres) as dsn:
         yield dsn

@@ -72,6 +72,7 @@ def test_a_receipt_vector_has_its_hash(vector: dict[str, Any]) -> None:
     assert receipt_hash(**outcome) == vector["sha256"]
 
 
+@pytest.mark.external
 def test_javascript_agrees_with_the_vectors() -> None:
     """An independent implementation in JavaScript agrees with every vector."""
     answer = node(str(VECTOR_FILE))
@@ -87,6 +88,7 @@ def test_javascript_agrees_with_the_vectors() -> None:
         ("receipts", {**VECTORS["receipts"][0], "fencing_token": 99}),
     ],
 )
+@pytest.mark.external
 def test_the_javascript_check_can_fail(kind: str, wrong: dict[str, Any], tmp_path: Path) -> None:
     """The JavaScript check exits 1 and says what differs when a vector is wrong."""
     (tmp_path / "wrong.json").write_text(json.dumps({**VECTORS, kind: [*VECTORS[kind], wrong]}))
@@ -154,6 +156,7 @@ def canonical_or_none(document: str) -> str | None:
         return None
 
 
+@pytest.mark.external
 def test_python_and_javascript_agree_on_random_documents() -> None:
     """Python and JavaScript agree on thousands of random documents, including invalid ones."""
     chance = random.Random(20_250_101)

@@ -121,7 +121,7 @@ def proved(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-@pytest.mark.parametrize("language", COMMANDS)
+@pytest.mark.parametrize("language", ["python", pytest.param("node", marks=pytest.mark.external)])
 def test_a_proof_is_checked_without_tessera(proved: Path, language: str) -> None:
     """Each standalone verifier checks the proof, the signature and saved results, and detects tampering."""
     proof, root, results = (proved / name for name in ("proof.json", "root.txt", "results.json"))

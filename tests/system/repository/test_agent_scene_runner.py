@@ -1,4 +1,4 @@
-"""`make agents` repeats scenes and tells of each how often it failed."""
+"""`make agents` repeats scenarios and reports how often each failed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ROOT = Path(__file__).parents[3]
 
 
 def test_many_times(tmp_path: Path) -> None:
-    """A test that fails the second time is counted so, and makes the whole run fail."""
+    """A test that fails on its second run is counted, and fails the whole run."""
     mark = tmp_path / "ran"
     scene = tmp_path / "test_scene.py"
     scene.write_text(f"""\

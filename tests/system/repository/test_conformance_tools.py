@@ -1,4 +1,4 @@
-"""The conformance suite's own tools: its lock, its refusal to run when changed, its proof on nothing."""
+"""Test the conformance suite's lock file and its run against the stub backend."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[3]
 
 @pytest.fixture
 def suite(tmp_path: Path) -> Path:
-    """A small folder with a locked suite of three files."""
+    """A directory with a locked suite of three files."""
     folder = tmp_path / "conformance"
     (folder / "backends").mkdir(parents=True)
     (folder / "test_one.py").write_text("one\n")
@@ -30,7 +30,7 @@ def suite(tmp_path: Path) -> Path:
 
 
 def copied(folder: Path) -> Path:
-    """The real suite in a folder of its own, locked there."""
+    """Copy the real suite to a directory and lock it there."""
     shutil.copytree(
         ROOT / "conformance", folder / "conformance", ignore=shutil.ignore_patterns("__pycache__")
     )
@@ -40,7 +40,7 @@ def copied(folder: Path) -> Path:
 
 
 def run(folder: Path, module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    """A module of the suite as a program."""
+    """Run one of the suite's modules as a program."""
     return subprocess.run(
         [sys.executable, "-m", module, *arguments],
         cwd=folder,
@@ -77,7 +77,7 @@ def test_changed_and_missing_files_are_refused_by_name(suite: Path) -> None:
 
 
 def test_an_added_file_is_allowed_and_named(suite: Path) -> None:
-    """A new file takes no claim away, so the suite runs and says that nothing vouches for it."""
+    """An added file removes no requirement, so the suite runs and reports it as unlocked."""
     (suite / "conformance" / "test_two.py").write_text("new\n")
     found = lock.drift(suite)
     assert not found.refused
@@ -91,7 +91,7 @@ def test_a_suite_without_its_lock_is_refused(suite: Path) -> None:
 
 
 def test_the_lock_as_a_program(tmp_path: Path) -> None:
-    """`--check` answers 0 as locked, 0 with an added file, 1 with a changed one; all else is misuse."""
+    """`--check` exits 0 for an unchanged or extended suite, and 1 for a changed one."""
     folder = copied(tmp_path)
     assert run(folder, "conformance.lock", "--check").returncode == 0
     (folder / "conformance" / "test_more.py").write_text("# A file more.\n")
@@ -105,7 +105,7 @@ def test_the_lock_as_a_program(tmp_path: Path) -> None:
 
 
 def test_a_changed_suite_does_not_run_until_it_is_locked_again(tmp_path: Path) -> None:
-    """pytest itself refuses to start, names the file and the way out; locking on purpose opens it again."""
+    """pytest refuses to start and explains why, until the suite is locked again."""
     folder = copied(tmp_path)
     with (folder / "conformance" / "test_t10_health.py").open("a") as file:
         file.write("# A softer rule.\n")
@@ -127,7 +127,7 @@ def test_every_test_of_the_suite_fails_on_nothing() -> None:
 
 
 def test_the_stub_run_names_a_test_that_proves_nothing(tmp_path: Path) -> None:
-    """Tests that pass, skip or break on nothing each make the stub run fail, by name."""
+    """A test that passes, skips or errors on the stub backend fails the stub run, and is named."""
     folder = copied(tmp_path)
     (folder / "conformance" / "test_idle.py").write_text(
         "import pytest\n"

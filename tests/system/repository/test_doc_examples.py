@@ -1,4 +1,4 @@
-"""What a newcomer pastes, page by page: every block of Python and shell runs, in order, and once more."""
+"""Run each guide's Python and shell blocks in order, twice, as a new user would paste them."""
 
 from __future__ import annotations
 
@@ -15,15 +15,14 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-PATIENCE_SECONDS = 120  # on a machine that is busy with something else
-# A refusal of the service counts as a failure, and nothing in the background outlives the session.
+TIMEOUT_SECONDS = 120  # allows for a busy machine
+# An HTTP error fails the script, and background jobs end with it.
 PROLOGUE = """
 set -euo pipefail
 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT
 curl() { command curl --fail-with-body "$@"; }
 """
-# Each page, what comes before it, and what it says in an empty folder and once more in the same one.
-# A repository, and in place of Claude Code an agent that writes a README.
+# A git repository, with a scripted agent in place of Claude Code.
 AGENT = """
 git init --quiet .; git config user.name Ann; git config user.email ann@example.org
 rm -f swarm.toml; mkdir -p .git/agent; export PATH="$PWD/.git/agent:$PATH" SCRIPTED_SESSIONS="$PWD/.git/agent"
@@ -32,6 +31,7 @@ for name in claude claude-agent-acp; do
     printf '#!/bin/sh\\nexec python3 -S %s\\n' SCRIPTED_AGENT > .git/agent/$name; chmod +x .git/agent/$name
 done
 """.replace("SCRIPTED_AGENT", str(ROOT / "tests" / "swarm" / "scripted_agent.py"))
+# Each page, its setup script, and the phrases expected from the first and the second run.
 PASTED = [
     (
         "README.md",
@@ -75,9 +75,10 @@ def free_port() -> str:
 
 
 def session(page: Path, folder: Path, port: str) -> str:
-    """The page as one shell script. Python that begins with `# NAME.py` is saved under that name, for the
-    shell to run; other Python runs where it stands, together with what follows before the next shell. The
-    service has a free port instead of its own, its figures another.
+    """Convert a page to one shell script, using free ports.
+
+    A Python block that begins with `# NAME.py` is saved under that name for the shell to run. Other
+    consecutive Python blocks run as one program.
     """
     script, python = [f"export TESSERA_PORT={port}"], ""
     text = page.read_text(encoding="utf-8").replace("8787", port).replace("9464", free_port())
@@ -102,7 +103,7 @@ def _program(path: Path, text: str) -> str:
 
 
 def paste(script: str, folder: Path) -> str:
-    """Run a session in a folder; gives what it said."""
+    """Run a script in a directory and return its standard output."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
     env["PATH"] = f"{Path(sys.executable).parent}:{env['PATH']}"
     process = subprocess.Popen(
@@ -115,34 +116,34 @@ def paste(script: str, folder: Path) -> str:
         start_new_session=True,
     )
     try:
-        said, errors = process.communicate(timeout=PATIENCE_SECONDS)
+        stdout, errors = process.communicate(timeout=TIMEOUT_SECONDS)
     finally:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
-    assert process.returncode == 0, said + errors
+    assert process.returncode == 0, stdout + errors
     assert "Traceback" not in errors
-    return said
+    return stdout
 
 
 @pytest.mark.parametrize(("name", "before", "first", "again"), PASTED)
 def test_pages_can_be_pasted(
     name: str, before: str, first: list[str], again: list[str], tmp_path: Path
 ) -> None:
-    """Every block of a page works in an empty folder, in order, and does so again in the same folder."""
+    """A page's blocks run in an empty directory, and again in the same directory."""
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     script = session(ROOT / name, tmp_path, free_port())
     for phrases in (first, again):
-        said = paste(f"{before}\n{script}", tmp_path)
+        stdout = paste(f"{before}\n{script}", tmp_path)
 
-        assert [phrase for phrase in phrases if phrase not in said] == [], said
+        assert [phrase for phrase in phrases if phrase not in stdout] == [], stdout
 
 
 def test_pages_can_be_pasted_one_after_another(tmp_path: Path) -> None:
-    """Who reads on in the same folder and shell finds that no page stands in the way of the next."""
+    """The pages can be followed one after another in the same directory and shell."""
     guides = [ROOT / "docs" / "guides" / f"{name}.md" for name in ("service", "client", "workers", "backup")]
     port = free_port()
     pages = [ROOT / "README.md", *guides]
 
-    said = paste("\n".join(session(page, tmp_path, port) for page in pages), tmp_path)
+    stdout = paste("\n".join(session(page, tmp_path, port) for page in pages), tmp_path)
 
-    assert "No action is needed." in said
+    assert "No action is needed." in stdout

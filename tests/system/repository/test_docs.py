@@ -1,4 +1,4 @@
-"""The pages say what is true: generated ones are up to date, links lead somewhere, examples run."""
+"""Check the docs: generated pages are current, links resolve, and examples run."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ PAGES = sorted([*ROOT.glob("*.md"), *(page for name in FOLDERS for page in (ROOT
 
 
 def test_generated_pages_are_up_to_date() -> None:
-    """What `make docs` would write is what is there."""
+    """The generated files match the output of `make docs`."""
     stale = [path.name for path, text in pages().items() if path.read_text(encoding="utf-8") != text]
 
     assert stale == [], "run `make docs`"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_links_lead_somewhere(page: Path) -> None:
+def test_links_resolve(page: Path) -> None:
     """Every link to a file or a heading of the repository has a target."""
     text = re.sub(r"```.*?```", "", page.read_text(encoding="utf-8"), flags=re.DOTALL)
     broken = []
@@ -44,7 +44,7 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 
 def test_code_names_decisions_that_exist() -> None:
-    """Each page or heading of `docs/decisions/` that code names is there, and code names every page."""
+    """Every link from the code to a design decision resolves, and every decision page is linked."""
     pages = {page.name: headings(page) for page in (ROOT / "docs" / "decisions").glob("*.md")}
     targets = {f"{page}#{heading}" for page, found in pages.items() for heading in found} | pages.keys()
     code = [path for path in (ROOT / "src").rglob("*.*") if path.suffix in {".py", ".sql"}]
@@ -58,10 +58,10 @@ def test_code_names_decisions_that_exist() -> None:
     assert pages.keys() - {name.partition("#")[0] for name in named} == {"README.md"}
 
 
-@pytest.mark.parametrize("room", ["lite", "messages", "wake"])
-def test_each_room_names_all_of_its_modules(room: str) -> None:
-    """The page of a room beside the queue says of each of its modules what it is."""
-    folder = ROOT / "src" / "tessera" / room
+@pytest.mark.parametrize("package", ["lite", "messages", "wake"])
+def test_package_readme_lists_every_module(package: str) -> None:
+    """A package's README lists all of its modules."""
+    folder = ROOT / "src" / "tessera" / package
     modules = {path.stem for path in folder.glob("*.py")} - {"__init__"}
     named = set(re.findall(r"`(\w+)(?:\.py)?`", (folder / "README.md").read_text(encoding="utf-8")))
 
@@ -69,7 +69,7 @@ def test_each_room_names_all_of_its_modules(room: str) -> None:
 
 
 def test_glossary_is_in_order() -> None:
-    """The glossary's words stand in the order of the alphabet, each once."""
+    """Glossary terms are sorted and unique."""
     page = (ROOT / "docs" / "glossary.md").read_text(encoding="utf-8")
     words = [word.lower() for word in re.findall(r"^- \*\*([^*]+)\*\*: ", page, re.MULTILINE)]
 
@@ -77,14 +77,39 @@ def test_glossary_is_in_order() -> None:
     assert words == sorted(set(words))
 
 
+@pytest.mark.parametrize(
+    ("term", "guide"),
+    [
+        *(
+            (term, "tasks")
+            for term in ("retry", "backoff", "dead letter", "at-least-once", "idempotency", "deduplicate")
+        ),
+        ("rate limit", "limits"),
+        ("concurrency", "limits"),
+        ("cron", "schedules"),
+    ],
+)
+def test_common_terms_lead_to_their_guide(term: str, guide: str) -> None:
+    """A search for a standard term finds the guide, and the guide's row in the README."""
+    link = f"docs/guides/{guide}.md"
+    [row] = [
+        line
+        for line in (ROOT / "README.md").read_text().splitlines()
+        if line.startswith("|") and link in line
+    ]
+
+    assert term in row
+    assert term in (ROOT / link).read_text().lower()
+
+
 def headings(page: Path) -> set[str]:
-    """The anchors of a page, as its readers' tools make them."""
+    """Return a page's heading anchors, as GitHub generates them."""
     titles = re.findall(r"^#+ (.+)$", page.read_text(encoding="utf-8"), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
 GUIDES = [ROOT / "README.md", *sorted((ROOT / "docs" / "guides").glob("*.md"))]
-ELSEWHERE = {ROOT / name for name, *_ in PASTED}  # where these run, with the shell around them
+ELSEWHERE = {ROOT / name for name, *_ in PASTED}  # test_doc_examples.py runs these pages
 
 
 @pytest.mark.parametrize(
@@ -93,20 +118,20 @@ ELSEWHERE = {ROOT / name for name, *_ in PASTED}  # where these run, with the sh
     ids=lambda page: page.name,
 )
 def test_python_examples_run(page: Path, tmp_path: Path) -> None:
-    """The Python of a page runs, in order, in an empty folder with a service beside it."""
+    """A page's Python blocks run in order, in an empty directory, against a running service."""
     with tessera.open(str(tmp_path / "served.db")) as owner, serving(tmp_path / "served.db") as service:
         key = owner.issue_key(scopes=["admin"]).key
         _run(page, tmp_path, {**os.environ, "TESSERA_STORE": service.url, "TESSERA_KEY": key})
 
 
 def test_mail_example_runs_again(tmp_path: Path) -> None:
-    """The Python of the mail guide runs a second time in the same folder."""
+    """The mail guide's Python runs twice in the same directory."""
     for _ in range(2):
         _run(ROOT / "docs" / "guides" / "message-ledger.md", tmp_path, dict(os.environ))
 
 
 def test_mail_shell_lines_run(tmp_path: Path) -> None:
-    """The first lines of the mail guide run as they stand, and the answer reaches its message."""
+    """The mail guide's first shell block runs, and the reply is delivered."""
     guide = (ROOT / "docs" / "guides" / "message-ledger.md").read_text(encoding="utf-8")
     block = re.findall(r"(?:^    .*\n)+", guide, re.MULTILINE)[0]
     ran = subprocess.run(
@@ -124,12 +149,12 @@ def test_mail_shell_lines_run(tmp_path: Path) -> None:
 
     assert ran.returncode == 0, ran.stderr
     assert "to dev4.reviewer  pull 7" in ran.stdout
-    assert "# 2 agent(s), 0 not whole" in ran.stdout
+    assert "# 2 agent(s), 0 damaged" in ran.stdout
 
 
 def _run(page: Path, tmp_path: Path, env: dict[str, str]) -> None:
     blocks = re.findall(r"```python\n(.*?)```", page.read_text(encoding="utf-8"), re.DOTALL)
-    blocks = [block for block in blocks if not re.match(r"# \w+\.py\n", block)]  # a file, see test_pasted.py
+    blocks = [block for block in blocks if not re.match(r"# \w+\.py\n", block)]  # skip named files
     assert blocks
     ran = subprocess.run(
         [sys.executable, "-W", "error", "-c", "\n".join(blocks)],

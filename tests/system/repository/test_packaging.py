@@ -1,4 +1,4 @@
-"""What is installed has what runs from a clone."""
+"""Check that the installed package contains everything that a clone has."""
 
 from __future__ import annotations
 
@@ -10,9 +10,7 @@ PACKAGE = ROOT / "src" / "tessera"
 
 
 def test_every_file_is_packaged() -> None:
-    """Each file beside the modules (statements, schemas, pages, styles) is named by the package's data, so
-    that it is there once installed.
-    """
+    """Every non-Python file, such as SQL, templates and styles, is listed as package data."""
     with (ROOT / "pyproject.toml").open("rb") as file:
         patterns = tomllib.load(file)["tool"]["setuptools"]["package-data"]["tessera"]
     packaged = {path for pattern in patterns for path in PACKAGE.glob(pattern)}

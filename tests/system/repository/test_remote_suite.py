@@ -1,4 +1,4 @@
-"""The conformance suite against a service that it did not start, on a clock that nobody pushes."""
+"""Run the conformance suite against an external service with a real clock."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ EVERYTHING = {
     "effect_classes": ["read", "write-internal", "write-repo", "public"],
     "scopes": ["admin", "store"],
 }
-# Stops what runs, starts it again, and notes its process: what an operator's own command would do.
+# Restart the service and record its process id, as an operator's script would.
 RESTART = """
 cd {folder}
 if [ -f pid ]; then
@@ -31,7 +31,7 @@ fi
 {python} -m tessera.cli.main serve --store store.db --port {port} > url 2>> log < /dev/null &
 echo $! > pid
 """
-# One for each of what the suite is told: the restart, the log, the key and the address.
+# One file for each setting: the restart command, the log, the key and the URL.
 FILES = [
     "conformance/test_t14_restart.py::test_a_restart_mid_run_loses_and_doubles_nothing",
     "conformance/service/test_t16_secrets.py",
@@ -40,7 +40,7 @@ FILES = [
 
 @pytest.fixture
 def remote(tmp_path: Path) -> Iterator[dict[str, str]]:
-    """A service with a key for everything, and what the suite is told of it."""
+    """Start a service, and return the environment variables that point the suite at it."""
     with tessera.open(str(tmp_path / "store.db")) as owner:
         approval = owner.issue_approval(**EVERYTHING).approval
         key = owner.issue_key(approval=approval, **EVERYTHING).key
@@ -83,7 +83,7 @@ def test_the_suite_judges_a_service_elsewhere(remote: dict[str, str]) -> None:
 
 
 def _wait_for(url: str, key: str) -> None:
-    """Until it answers: the client's own patience with a service that is starting, and a little more."""
+    """Wait until the service responds."""
     end = time.monotonic() + PATIENCE_SECONDS
     with tessera.Client(url, key) as client:
         while True:

@@ -1,4 +1,4 @@
-"""What no linter checks in the source: banned calls, dead statements, docstrings on all that is public."""
+"""Source conventions that no linter checks: banned calls, unused SQL statements, missing docstrings."""
 
 from __future__ import annotations
 
@@ -15,18 +15,19 @@ from tests.support.slow_files import LONG_ONES
 ROOT = Path(__file__).parents[3]
 PACKAGE = Path(tessera.__file__).parent
 
-# What the house may not write, and the only files of the house that may.
+# Banned patterns, and the files that are exempt from each.
 BANNED = {
     r"\bprint\(": (),
     r"FIX" + "ME|TO" + "DO|XX" + "X": (),
     r"^\s*(import|from) (time|random|secrets|uuid|datetime)\b": (
-        "clock_and_chance.py",
+        "core/runtime.py",
+        "cli/monitoring/commands.py",
         "timestamps.py",
         "alerts/quiet_hours.py",
         "schedules/slots.py",
         "core/cron_syntax.py",
         "swarm/usage_limits.py",
-        "typed_times.py",
+        "core/time_parsing.py",
     ),
     r"^\s*import apsw": (
         "connection.py",
@@ -64,7 +65,7 @@ BANNED = {
     "path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE))
 )
 def test_nothing_banned(path: Path) -> None:
-    """No print, no clock outside the runtime, no SQL outside its files, no silenced type."""
+    """The source has no print, no direct clock access, no inline SQL and no suppressed type error."""
     text = path.read_text(encoding="utf-8")
     code = "\n".join(
         line for line in _without_docstrings(text).splitlines() if not line.lstrip().startswith("#")
@@ -82,10 +83,10 @@ def test_nothing_banned(path: Path) -> None:
 @pytest.mark.parametrize(
     "path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE))
 )
-def test_everything_public_says_what_it_is(path: Path) -> None:
+def test_public_names_have_docstrings(path: Path) -> None:
     """Every module, public class and public function has a docstring."""
     tree = ast.parse(path.read_text(encoding="utf-8"))
-    silent = [
+    undocumented = [
         node.name
         for node in tree.body
         if isinstance(node, ast.FunctionDef | ast.ClassDef)
@@ -94,18 +95,16 @@ def test_everything_public_says_what_it_is(path: Path) -> None:
     ]
 
     assert ast.get_docstring(tree) is not None
-    assert silent == []
+    assert undocumented == []
 
 
 def test_every_statement_is_used() -> None:
-    """A statement that no code beside the stores names is dead and goes: a verb or a field of its name, in a
-    table of the surface or of a command, is no use of it.
-    """
-    doors = {"cli", "client", "library", "models.py", "service", "mcp", "surface.py"}
+    """Every SQL statement is used by a feature. An operation or field of the same name does not count."""
+    interfaces = {"cli", "client", "library", "models.py", "service", "mcp", "surface.py"}
     source = "".join(
         path.read_text(encoding="utf-8")
         for path in PACKAGE.rglob("*.py")
-        if path.relative_to(PACKAGE).parts[0] not in doors and path.name != "names.py"
+        if path.relative_to(PACKAGE).parts[0] not in interfaces and path.name != "names.py"
     )
     names = [
         name
@@ -117,25 +116,25 @@ def test_every_statement_is_used() -> None:
     assert [name for name in names if f'"{name}"' not in source] == []
 
 
-def test_every_statement_says_what_it_does() -> None:
-    """Between its name and its text, a statement has a comment that is a sentence."""
-    silent = [
+def test_every_statement_has_a_comment() -> None:
+    """Every SQL statement has a comment that is a sentence."""
+    undocumented = [
         block.split("\n", 1)[0]
         for path in PACKAGE.rglob("statements*.sql")
         for block in path.read_text(encoding="utf-8").split("-- name: ")[1:]
         if not re.search(r"^-- (?!row:|remembered until:)[A-Z].*$", block, re.MULTILINE)
     ]
 
-    assert silent == []
+    assert undocumented == []
 
 
-def test_what_is_begun_first_is_there() -> None:
-    """Every file that a run begins with exists."""
+def test_listed_slow_files_exist() -> None:
+    """Every file in the list of slow files exists."""
     assert [name for name in LONG_ONES if not (ROOT / "tests" / name).exists()] == []
 
 
-def test_nothing_names_a_machine() -> None:
-    """The repository speaks of the product: no path of anybody's machine is in it, only the service's own."""
+def test_no_file_contains_a_local_path() -> None:
+    """No tracked file contains a path from a developer's machine."""
     tracked = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=False)
     named = [
         name
@@ -150,9 +149,11 @@ def test_nothing_names_a_machine() -> None:
 
 
 def _without_docstrings(text: str) -> str:
-    """The source with every docstring emptied, so that prose may speak of what code may not do."""
+    """Return the source without docstrings, which may mention banned patterns."""
     tree = ast.parse(text)
     for node in ast.walk(tree):
-        if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef) and ast.get_docstring(node):
+        if isinstance(
+            node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
+        ) and ast.get_docstring(node):
             node.body[0] = ast.Pass()
     return ast.unparse(tree)
