@@ -26,7 +26,7 @@ def topic(store: Tessera) -> str:
     return store.workspace("ws_a").roles[0].topic_id
 
 
-def test_verify(cli: Any, topic: str) -> None:
+def test_verify(cli: Any, topic: str, unreachable_url: str) -> None:
     """A valid topic exits 0 and prints one line. A topic that no role uses is an error."""
     shown = cli("lite", "verify").stdout
 
@@ -39,7 +39,7 @@ def test_verify(cli: Any, topic: str) -> None:
     cli("lite", "role", "define", "role_far", "--workspace", "ws_a", "--name", "F", "--topic", "0.0.77")
     cli.env["TESSERA_LITE_LOG"] = "local"
     assert "0.0.77: not read: the topic is on a network" in cli("lite", "verify", code=1).stdout
-    assert "unavailable" in cli("lite", "verify", "--mirror", "http://127.0.0.1:1", code=1).stderr
+    assert "unavailable" in cli("lite", "verify", "--mirror", unreachable_url, code=1).stderr
 
 
 def test_verify_finds(cli: Any, topic: str, url: str) -> None:

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import socket
 import subprocess
 import sys
 import time
 import tomllib
-from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -28,32 +26,24 @@ MINE = '# mine\nmodel = "x" # stays\n\n[mcp_servers.other]\ncommand = "y"\n'
 
 
 @pytest.fixture
-def away() -> Iterator[str]:
-    """The URL of a reserved local port on which nothing listens."""
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{taken.getsockname()[1]}"
-
-
-@pytest.fixture
 def cli(tmp_path: Path) -> Cli:
     """The CLI, pointed at a store that does not exist."""
     return Cli(str(tmp_path / "store.db"))
 
 
-def test_claudes_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> None:
+def test_claudes_file_goes_in_and_out(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
     """The entry is previewed, confirmed, written once without a key, and removed without a trace."""
     path = tmp_path / ".mcp.json"
     before = '{\n  "mcpServers": {"other": {"command": "y"}}\n}'
     path.write_text(before)
     path.chmod(0o640)
-    words = ("mcp", "install", "claude", "--settings", str(path), "--store", away)
+    words = ("mcp", "install", "claude", "--settings", str(path), "--store", unreachable_url)
     asked = cli(*words, input="n\n", code=1)
     assert '"tessera": {' in asked.stderr
     assert path.read_text() == before
     cli(*words, input="y\n")
     made = json.loads(path.read_text())["mcpServers"]["tessera"]
-    assert made["args"] == ["mcp", "stdio", "--short", "--store", away]
+    assert made["args"] == ["mcp", "stdio", "--short", "--store", unreachable_url]
     assert made["env"] == {"TESSERA_KEY": "${TESSERA_KEY:-}"}  # expands to empty if the variable is unset
     assert path.stat().st_mode & 0o777 == 0o640
     assert "nothing to change" in cli(*words).stdout
@@ -74,15 +64,15 @@ def test_install_without_a_terminal_suggests_yes(cli: Cli, tmp_path: Path, optio
     assert not path.exists()
 
 
-def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> None:
+def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
     """A service is configured by URL and a file by command. Comments survive installation and removal."""
     path = tmp_path / "config.toml"
     path.write_text(MINE)
     words = ("mcp", "install", "codex", "--settings", str(path), "--yes")
-    cli(*words, "--store", away)
+    cli(*words, "--store", unreachable_url)
     assert path.read_text().startswith(MINE)
     made = tomllib.loads(path.read_text())["mcp_servers"]
-    assert (made["tessera"]["url"], made["other"]) == (f"{away}/mcp/short", {"command": "y"})
+    assert (made["tessera"]["url"], made["other"]) == (f"{unreachable_url}/mcp/short", {"command": "y"})
     assert made["tessera"]["bearer_token_env_var"] == "TESSERA_KEY"
     cli(*words, "--store", str(tmp_path / "a.db"), "--key-file", str(path))
     made = tomllib.loads(path.read_text())["mcp_servers"]["tessera"]
@@ -101,7 +91,7 @@ def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> Non
 
 
 def test_an_entry_that_would_give_no_tools_is_written_with_a_warning(
-    cli: Cli, tmp_path: Path, away: str
+    cli: Cli, tmp_path: Path, unreachable_url: str
 ) -> None:
     """The store and key are checked after installation, and a warning explains how to fix a problem."""
     words = ("mcp", "install", "codex", "--settings", str(tmp_path / "config.toml"), "--yes", "--store")
@@ -111,7 +101,7 @@ def test_an_entry_that_would_give_no_tools_is_written_with_a_warning(
         for name, key in (("right", service.admin), ("wrong", "tk_wrong"), ("none", "")):
             cli.env["TESSERA_KEY"] = key
             stderr[name] = cli(*words, url).stderr
-    stderr["away"] = cli(*words, away).stderr
+    stderr["away"] = cli(*words, unreachable_url).stderr
     stderr["file"] = cli(*words, str(tmp_path / "none.db")).stderr
 
     assert "warning" not in stderr.pop("right")

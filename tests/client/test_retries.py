@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import io
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -111,10 +112,10 @@ def test_permanent_errors_are_not_retried(client, stand_in, answer) -> None:
         assert len(stand_in.requests) == 1
 
 
-def test_refused_connection_is_definite(world) -> None:
+def test_refused_connection_is_definite(world, unreachable_url) -> None:
     """A refused connection certainly changed nothing, so it is retried with increasing backoff."""
-    client = tessera.Client("http://127.0.0.1:9", runtime=world.runtime(), retries=3)
-    with client, pytest.raises(Unavailable, match=r"at http://127\.0\.0\.1:9 \(") as raised:
+    client = tessera.Client(unreachable_url, runtime=world.runtime(), retries=3)
+    with client, pytest.raises(Unavailable, match=re.escape(f"at {unreachable_url} (")) as raised:
         client.enqueue(SPEC)
 
     assert raised.value.definite
@@ -133,10 +134,10 @@ def test_refused_connection_is_definite(world) -> None:
         ((429, b"slow down"), "rate_limited"),
     ],
 )
-def test_foreign_responses_are_recognized(client, stand_in, answer, reply, code) -> None:
+def test_foreign_responses_are_recognized(client, stand_in, answer, unreachable_url, reply, code) -> None:
     """A response that is not from Tessera is reported as such, and redirects are not followed."""
     status, body = reply
-    stand_in.acts[:] = [answer(status, body, kind="text/html", Location="http://127.0.0.1:9/")]
+    stand_in.acts[:] = [answer(status, body, kind="text/html", Location=f"{unreachable_url}/")]
 
     with pytest.raises(TesseraError) as raised:
         client.counts()

@@ -14,13 +14,13 @@ from tessera.core.errors import InvalidRequest, Unauthorized, Unavailable
 SECRET = "s3cret-of-this-test-and-no-other"
 
 
-def test_key_never_leaks(service, caplog) -> None:
+def test_key_never_leaks(service, unreachable_url, caplog) -> None:
     """The key appears in no `repr`, debug log or traceback."""
     caplog.set_level(logging.DEBUG)
     with tessera.Client(service.url, SECRET) as client, pytest.raises(Unauthorized) as raised:
         client.counts()
     with (
-        tessera.Client("http://127.0.0.1:9", SECRET, retries=0) as nobody,
+        tessera.Client(unreachable_url, SECRET, retries=0) as nobody,
         pytest.raises(Unavailable) as gone,
     ):
         nobody.counts()
