@@ -114,4 +114,6 @@ def test_service_warns_of_an_existing_id_with_a_different_brief(run) -> None:
     run("queues", "define", "far")
     run("enqueue", "far", "k", '{"n": 1}', "--task-id", "kept")
 
-    assert "warning: kept is there" in run("enqueue", "far", "k", '{"n": 2}', "--task-id", "kept").stderr
+    assert (
+        "warning: kept already exists" in run("enqueue", "far", "k", '{"n": 2}', "--task-id", "kept").stderr
+    )
