@@ -21,7 +21,7 @@ def approved(harness: StoreHarness, **grant: Any) -> str:
     return harness.store.issue_approval(**{**PUBLIC, **grant}).approval
 
 
-def test_an_approved_key(harness: StoreHarness) -> None:
+def test_approval_permits_a_public_key(harness: StoreHarness) -> None:
     """An approval permits a `public` key. Its token is shown once and stored only as a hash."""
     answer = harness.store.issue_approval(**PUBLIC)
     assert answer.expires_at == harness.after(HOUR)
@@ -31,7 +31,7 @@ def test_an_approved_key(harness: StoreHarness) -> None:
     assert dump(harness.path)["approvals"][0][4] == issued.grant.key_id
 
 
-def test_the_log_of_an_approval(harness: StoreHarness) -> None:
+def test_approval_records_one_event(harness: StoreHarness) -> None:
     """Issuing an approval records one event, which does not contain the token."""
     seq = harness.seq()
     approved(harness)
@@ -45,7 +45,7 @@ def test_the_log_of_an_approval(harness: StoreHarness) -> None:
     )
 
 
-def test_no_public_key_without_one(harness: StoreHarness) -> None:
+def test_public_key_requires_an_approval(harness: StoreHarness) -> None:
     """Neither the owner nor an admin key makes a `public` key without an approval."""
     admin = harness.key(scopes=["admin"])
     refused(harness, "scope_denied", harness.store.issue_key, **PUBLIC)
@@ -54,7 +54,7 @@ def test_no_public_key_without_one(harness: StoreHarness) -> None:
     assert admin.issue_key(**PUBLIC, approval=approved(harness)).grant.queues == ["q"]
 
 
-def test_an_approval_is_good_once(harness: StoreHarness) -> None:
+def test_approval_is_single_use(harness: StoreHarness) -> None:
     """Reusing an approval fails with the same error as any invalid token."""
     token = approved(harness)
     harness.store.issue_key(**PUBLIC, approval=token)
@@ -63,7 +63,7 @@ def test_an_approval_is_good_once(harness: StoreHarness) -> None:
     assert used.detail == unknown.detail
 
 
-def test_an_approval_is_good_for_an_hour(harness: StoreHarness) -> None:
+def test_approval_expires_after_an_hour(harness: StoreHarness) -> None:
     """An approval is valid until one microsecond before the hour is up."""
     first, second = approved(harness), approved(harness)
     harness.world.pass_seconds(HOUR - 0.000001)
@@ -77,14 +77,14 @@ def test_an_approval_is_good_for_an_hour(harness: StoreHarness) -> None:
     [{"queues": ["*"]}, {"queues": ["q", "r"]}, {"kinds": ["k"]}, {"scopes": ["admin"]}, {"days": 13},
      {"effect_classes": ["read", "public"]}],
 )  # fmt: skip
-def test_an_approval_is_for_its_grant(harness: StoreHarness, change: dict[str, Any]) -> None:
+def test_approval_is_bound_to_its_grant(harness: StoreHarness, change: dict[str, Any]) -> None:
     """Any grant other than the approved one is rejected, and the approval stays valid."""
     token = approved(harness)
     refused(harness, "scope_denied", harness.store.issue_key, **{**PUBLIC, **change}, approval=token)
     assert harness.store.issue_key(**PUBLIC, approval=token).grant.queues == ["q"]
 
 
-def test_equal_grants_are_equal_however_they_are_written(harness: StoreHarness) -> None:
+def test_grants_are_compared_in_normal_form(harness: StoreHarness) -> None:
     """The order and repetition of names, and the key's label, do not affect the match."""
     token = approved(harness, queues=["b", "a", "b"], scopes=["store", "admin"])
     issued = harness.store.issue_key(
@@ -93,7 +93,7 @@ def test_equal_grants_are_equal_however_they_are_written(harness: StoreHarness) 
     assert issued.grant.queues == ["a", "b"]
 
 
-def test_a_refused_key_uses_up_nothing(harness: StoreHarness) -> None:
+def test_rejected_request_keeps_the_approval(harness: StoreHarness) -> None:
     """A malformed key request does not use up the approval."""
     token = approved(harness)
     refused(harness, "invalid_request", harness.store.issue_key, **PUBLIC, days=99, approval=token)
@@ -106,13 +106,13 @@ def test_only_the_owner_approves(harness: StoreHarness) -> None:
         refused(harness, "scope_denied", key.issue_approval, **PUBLIC)
 
 
-def test_what_is_no_grant(harness: StoreHarness) -> None:
+def test_invalid_approval_requests_are_rejected(harness: StoreHarness) -> None:
     """An approval request accepts only the fields of a grant."""
     for body in [{"days": 15}, {"name": "n"}, {"approval": "x"}, {"effect_classes": []}]:
         refused(harness, "invalid_request", harness.store.issue_approval, **body)
 
 
-def test_eight_at_once(harness: StoreHarness) -> None:
+def test_concurrent_use_creates_one_key(harness: StoreHarness) -> None:
     """Eight threads that share one approval create exactly one key."""
     token = approved(harness)
     start, made = Barrier(8), []

@@ -41,7 +41,7 @@ def test_the_effect_classes_rank_as_specified() -> None:
     assert {name: rank for rank, name in enumerate(EFFECT_CLASSES)} == EFFECT_RANK
 
 
-def test_who_a_grant_makes() -> None:
+def test_grant_is_converted_to_a_caller() -> None:
     """`*` becomes everything, names become sets, and the owner has no key."""
     grant = ApprovalBody(queues=["a", "*"], kinds=["k"], effect_classes=["read", "public"], scopes=["admin"])
     caller = grants.caller_of("k_9", grant)
@@ -82,14 +82,14 @@ def test_effect_classes(caller: Caller, effect: int) -> None:
 
 def test_admins_and_the_owner() -> None:
     """Admin operations need the admin scope. Owner operations must be called without a key."""
-    assert [verdict(grants.require_admin, one) for one in (PLAIN, WIDE, ADMIN, CHIEF, OWNER)] == [
+    assert [verdict(grants.require_admin, caller) for caller in (PLAIN, WIDE, ADMIN, CHIEF, OWNER)] == [
         ScopeDenied,
         ScopeDenied,
         None,
         None,
         None,
     ]
-    assert [verdict(grants.require_owner, one) for one in (PLAIN, CHIEF, OWNER)] == [
+    assert [verdict(grants.require_owner, caller) for caller in (PLAIN, CHIEF, OWNER)] == [
         ScopeDenied,
         ScopeDenied,
         None,
@@ -103,7 +103,7 @@ def test_admins_and_the_owner() -> None:
         (10, 0, 5, Unauthorized), (10, 9, 5, Unauthorized), (10, 20, 15, Unauthorized),
     ],
 )  # fmt: skip
-def test_whether_a_key_counts(
+def test_key_is_valid_until_expiry_or_revocation(
     expires: int, revoked: int | None, now: int, expected: type[TesseraError] | None
 ) -> None:
     """A key is valid until its expiry time, unless it is revoked."""
@@ -126,7 +126,7 @@ def test_whether_a_key_counts(
         (PLAIN, ["x"], ["public"], Forbidden),
     ],
 )
-def test_what_a_claim_may_draw_from(
+def test_claim_filter_only_narrows_the_grant(
     caller: Caller, kinds: list[str] | None, effects: list[Any] | None, expected: Any
 ) -> None:
     """Without a filter a claim draws from the whole grant; a filter narrows it and never widens it."""
@@ -144,7 +144,9 @@ def test_what_a_claim_may_draw_from(
         (OWNER, None, None), (OWNER, "k_1", None),
     ],
 )  # fmt: skip
-def test_who_may_resume(caller: Caller, parked_by: str | None, expected: type[TesseraError] | None) -> None:
+def test_parking_key_cannot_resume_unless_admin(
+    caller: Caller, parked_by: str | None, expected: type[TesseraError] | None
+) -> None:
     """A task can be resumed by any key except the one that parked it, unless that is an admin key."""
     assert verdict(grants.may_resume, caller, parked_by) is expected
 
@@ -156,6 +158,8 @@ def test_who_may_resume(caller: Caller, parked_by: str | None, expected: type[Te
         (CHIEF, "k_1", ScopeDenied), (OWNER, "k_1", None), (OWNER, None, None),
     ],
 )  # fmt: skip
-def test_whose_lease_it_is(caller: Caller, key_id: str | None, expected: type[TesseraError] | None) -> None:
+def test_lease_belongs_to_the_claiming_key(
+    caller: Caller, key_id: str | None, expected: type[TesseraError] | None
+) -> None:
     """Only the claiming key and the store's owner can use a lease. Other admin keys cannot."""
     assert verdict(grants.owns_lease, caller, key_id) is expected

@@ -17,7 +17,7 @@ VERBS = ("issue_key", "keys", "revoke_key")
 EFFECTS = ["read", "write-internal", "write-repo", "public"]
 
 
-def test_a_key_with_nothing_said(harness: StoreHarness) -> None:
+def test_key_defaults(harness: StoreHarness) -> None:
     """By default a key covers every queue and kind, may read, and lasts fourteen days."""
     issued = harness.store.issue_key()
     assert issued.grant == KeyGrant(
@@ -36,7 +36,7 @@ def test_a_key_with_nothing_said(harness: StoreHarness) -> None:
     assert issued.key.startswith("tessera_")
 
 
-def test_a_grant_is_kept_in_one_form(harness: StoreHarness) -> None:
+def test_grant_is_normalized(harness: StoreHarness) -> None:
     """Names come back sorted and once each, effect classes and scopes in their order; `*` covers all."""
     grant = harness.store.issue_key(
         name="ü\n",
@@ -51,7 +51,7 @@ def test_a_grant_is_kept_in_one_form(harness: StoreHarness) -> None:
     assert grant.expires_at == harness.after(DAY_SECONDS)
 
 
-def test_the_secret_is_nowhere_but_in_the_answer(harness: StoreHarness) -> None:
+def test_secret_appears_only_in_the_response(harness: StoreHarness) -> None:
     """The store keeps a secret's hash alone: no table, list or event holds the secret."""
     issued = harness.store.issue_key(name="n")
     everything = repr(dump(harness.path)) + repr(harness.store.keys()) + repr(harness.log())
@@ -61,7 +61,7 @@ def test_the_secret_is_nowhere_but_in_the_answer(harness: StoreHarness) -> None:
     assert harness.store.as_key(issued.key).queues()
 
 
-def test_the_log_of_keys(harness: StoreHarness) -> None:
+def test_issuing_and_revoking_record_events(harness: StoreHarness) -> None:
     """Issuing and revoking each record one event with the key's id and the caller. A repeat records none."""
     admin = harness.key(scopes=["admin"])
     acting = harness.key_id()
@@ -103,7 +103,7 @@ def test_an_expired_key_may_be_revoked(harness: StoreHarness) -> None:
     assert harness.store.revoke_key(key_id).revoked_at == harness.now()
 
 
-def test_another_process_revokes(harness: StoreHarness) -> None:
+def test_revocation_by_another_process_takes_effect(harness: StoreHarness) -> None:
     """A key that another process issues or revokes takes effect here immediately."""
     with harness.beside() as beside:
         issued = beside.issue_key()
@@ -132,7 +132,7 @@ KEYS: list[Any] = [
     ]  # fmt: skip
 
 
-def test_what_a_key_may_be(harness: StoreHarness) -> None:
+def test_boundary_values_are_accepted(harness: StoreHarness) -> None:
     """Values at the limits are accepted, and an unnecessary approval is ignored."""
     for body in KEYS:
         assert harness.key(**body).queues()
@@ -151,26 +151,26 @@ NO_KEYS: list[Any] = [
     ]  # fmt: skip
 
 
-def test_what_a_key_may_not_be(harness: StoreHarness) -> None:
+def test_invalid_key_requests_are_rejected(harness: StoreHarness) -> None:
     """Empty grants, unknown values, excessive lifetimes and caller-chosen secrets are rejected."""
     for body in NO_KEYS:
         refused(harness, "invalid_request", harness.store.issue_key, **body)
 
 
-def test_what_names_no_key(harness: StoreHarness) -> None:
+def test_invalid_key_ids_are_rejected(harness: StoreHarness) -> None:
     """A key id is 1 to 128 characters of text."""
     for key_id in ["", "x" * 129, None, 1]:
         refused(harness, "invalid_request", harness.store.revoke_key, key_id)
 
 
-def test_an_unknown_key(harness: StoreHarness) -> None:
+def test_unknown_key_is_not_found(harness: StoreHarness) -> None:
     """A key that does not exist, or is named by its secret, is not found."""
     secret = harness.store.issue_key().key
     refused(harness, "not_found", harness.store.revoke_key, "k_none")
     refused(harness, "not_found", harness.store.revoke_key, secret)
 
 
-def test_keys_are_for_admin_keys(harness: StoreHarness) -> None:
+def test_managing_keys_needs_the_admin_scope(harness: StoreHarness) -> None:
     """A key without the admin scope cannot issue, list or revoke keys, including itself."""
     key = harness.key(scopes=["store"], effect_classes=EFFECTS[:3])
     refused(harness, "scope_denied", key.issue_key)
@@ -180,7 +180,7 @@ def test_keys_are_for_admin_keys(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize(("kinds", "claims"), [(["k"], True), (["*"], True), (["other"], False)])
-def test_a_star_covers_all(harness: StoreHarness, kinds: list[str], claims: bool) -> None:
+def test_wildcard_covers_every_queue_and_kind(harness: StoreHarness, kinds: list[str], claims: bool) -> None:
     """`*` covers every queue and kind, those that come later too; a list covers what it names."""
     key = harness.key(kinds=kinds)
     harness.queue("later")

@@ -57,7 +57,7 @@ class Trickle(io.RawIOBase):
 
 @pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("given", [bytes, io.BytesIO, Trickle], ids=lambda given: given.__name__)
-def test_bytes_come_back(harness: StoreHarness, size: int, given: Callable[[bytes], Any]) -> None:
+def test_blob_round_trip(harness: StoreHarness, size: int, given: Callable[[bytes], Any]) -> None:
     """What is stored, as bytes or through a file, comes back under its SHA-256, and its size is known."""
     data = some(size)
     name = harness.store.put_blob(given(data))
@@ -79,7 +79,7 @@ def test_chunks_are_at_most_one_mib(harness: StoreHarness) -> None:
         assert sorted((number, len(data)) for _, number, data in added) == [(0, MIB), (1, MIB), (2, 5)]
 
 
-def test_a_chunk_is_a_transaction_and_so_is_the_end(harness: StoreHarness) -> None:
+def test_each_chunk_and_the_publish_commit_separately(harness: StoreHarness) -> None:
     """Each chunk is staged in its own transaction, and one more transaction publishes them all."""
     harness.world.reached.clear()
     harness.store.put_blob(some(3 * MIB + 1))
@@ -91,7 +91,7 @@ def test_a_chunk_is_a_transaction_and_so_is_the_end(harness: StoreHarness) -> No
     assert written.count("commit.before") == 5
 
 
-def test_a_blob_is_one_line_of_the_log(harness: StoreHarness) -> None:
+def test_new_blob_records_one_event(harness: StoreHarness) -> None:
     """Storing new bytes is one event with hash, size and key, and none of the bytes."""
     keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
     name = keyed.put_blob(b"secret")
@@ -102,7 +102,7 @@ def test_a_blob_is_one_line_of_the_log(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_the_same_bytes_again(harness: StoreHarness, size: int) -> None:
+def test_duplicate_bytes_write_nothing(harness: StoreHarness, size: int) -> None:
     """Storing existing content again writes nothing."""
     data = some(size)
     name = harness.store.put_blob(data)
@@ -110,7 +110,7 @@ def test_the_same_bytes_again(harness: StoreHarness, size: int) -> None:
     assert unchanged(harness, harness.store.put_blob, data) == name
 
 
-def test_the_same_bytes_again_through_a_file(harness: StoreHarness) -> None:
+def test_duplicate_file_upload_is_swept(harness: StoreHarness) -> None:
     """A duplicate uploaded from a file is staged, then swept by the next reap without an event."""
     data = some(2 * MIB)
     name = harness.store.put_blob(data)
@@ -122,7 +122,7 @@ def test_the_same_bytes_again_through_a_file(harness: StoreHarness) -> None:
     assert harness.store.get_blob(name) == data
 
 
-def test_the_largest_blob(harness: StoreHarness) -> None:
+def test_blob_size_limit(harness: StoreHarness) -> None:
     """16 MiB are a blob; one byte more is refused, and the store holds nothing of it after the next reap."""
     data = bytes(16 * MIB)
     harness.store.put_blob(data)
@@ -139,12 +139,12 @@ def test_the_largest_blob(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("nothing", [None, 1, "text", [b"x"]], ids=repr)
-def test_what_is_no_bytes(harness: StoreHarness, nothing: Any) -> None:
+def test_non_bytes_are_rejected(harness: StoreHarness, nothing: Any) -> None:
     """Only bytes and files of bytes can be stored."""
     refused(harness, "invalid_request", harness.store.put_blob, nothing)
 
 
-def test_a_source_that_breaks_off(harness: StoreHarness) -> None:
+def test_failing_source_stores_nothing(harness: StoreHarness) -> None:
     """If the bytes end in an error, the caller gets it, nothing can be read, and the sweep cleans up."""
     with pytest.raises(ConnectionResetError):
         harness.store.put_blob(Trickle(some(3 * MIB), breaks_at=2 * MIB))
@@ -163,7 +163,7 @@ SLICES = [
 
 
 @pytest.mark.parametrize("part", SLICES, ids=str)
-def test_a_slice(harness: StoreHarness, part: tuple[int | None, int | None]) -> None:
+def test_slices_match_python_slices(harness: StoreHarness, part: tuple[int | None, int | None]) -> None:
     """A slice gives the bytes that the same slice of Python's gives, and says where they are."""
     data = some(2 * MIB + 5)
     name = harness.store.put_blob(data)
@@ -176,7 +176,7 @@ def test_a_slice(harness: StoreHarness, part: tuple[int | None, int | None]) -> 
     assert content.size == len(data)
 
 
-def test_a_slice_holds_no_more_than_it_gives(harness: StoreHarness) -> None:
+def test_slice_read_buffers_only_the_slice(harness: StoreHarness) -> None:
     """Only the requested slice is kept in memory during verification."""
     name = harness.store.put_blob(some(3 * MIB))
 
@@ -184,7 +184,7 @@ def test_a_slice_holds_no_more_than_it_gives(harness: StoreHarness) -> None:
     assert [len(piece) for piece in pieces] == [2, 3]
 
 
-def test_slices_that_are_refused(harness: StoreHarness) -> None:
+def test_invalid_slices_are_rejected(harness: StoreHarness) -> None:
     """A slice past the end is `range_not_satisfiable`, and an inexpressible one is `invalid_request`."""
     name, empty = harness.store.put_blob(b"0123456789"), harness.store.put_blob(b"")
     for start, stop in ((10, None), (10, 11), (99, 1_000)):
@@ -197,7 +197,7 @@ def test_slices_that_are_refused(harness: StoreHarness) -> None:
     assert harness.store.get_blob(empty) == b""
 
 
-def test_names_that_are_no_hash(harness: StoreHarness) -> None:
+def test_invalid_hashes_are_rejected(harness: StoreHarness) -> None:
     """A hash must be 64 lowercase hex digits. An unknown hash is not found."""
     for name in ("", "0" * 63, "0" * 65, "A" * 64, "g" * 64, "0" * 64 + "\n", "../" + "0" * 61, 1, None):
         refused(harness, "invalid_request", harness.store.get_blob, name)
@@ -222,7 +222,7 @@ def test_bytes_need_the_store_scope(harness: StoreHarness) -> None:
     assert other.get_blob(other.put_blob(b"y")) == b"y"
 
 
-def test_a_key_that_is_revoked_while_it_stores(harness: StoreHarness) -> None:
+def test_revocation_stops_an_upload(harness: StoreHarness) -> None:
     """An upload stops when its key becomes invalid, and none of it becomes readable."""
     keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
     data = some(3 * MIB)
@@ -257,7 +257,7 @@ SPOILED = {
 
 
 @pytest.mark.parametrize("damage", SPOILED)
-def test_damage_is_found_and_never_given_out(
+def test_damaged_blob_is_never_returned(
     harness: StoreHarness, caplog: pytest.LogCaptureFixture, damage: str
 ) -> None:
     """No part of a damaged blob is returned. The read fails with `unavailable` and logs the blob's hash."""
@@ -278,7 +278,7 @@ def test_damage_is_found_and_never_given_out(
 @pytest.mark.parametrize(
     "damage", [damage for damage in SPOILED if damage not in ("a wrong size", "no upload")]
 )
-def test_damage_is_mended_by_storing_again(
+def test_storing_again_repairs_a_damaged_blob(
     harness: StoreHarness, damage: str, given: Callable[[bytes], Any]
 ) -> None:
     """Storing the bytes again replaces a damaged blob; the damaged chunks are swept by the next reap."""

@@ -18,7 +18,7 @@ AT_THE_START = ["cases", "kits", "nouns", "provisions", "traces", "verbs"]
 
 def totals(harness: StoreHarness) -> dict[str, tuple[int, int]]:
     """Return each bucket's stored totals, after checking them against its objects."""
-    kept = {one.name: (one.objects, one.bytes) for one in harness.store.buckets()}
+    kept = {bucket.name: (bucket.objects, bucket.bytes) for bucket in harness.store.buckets()}
     with closing(apsw.Connection(str(harness.path))) as file:
         counted = file.execute(
             "select b.name, count(o.key), coalesce(sum(o.size), 0) from buckets b "
@@ -29,15 +29,15 @@ def totals(harness: StoreHarness) -> dict[str, tuple[int, int]]:
     return kept
 
 
-def test_six_buckets_are_there_from_the_start(harness: StoreHarness) -> None:
+def test_new_store_has_six_buckets(harness: StoreHarness) -> None:
     """A new store has six empty built-in buckets with the store's creation time."""
     found = harness.store.buckets()
 
-    assert [one.name for one in found] == AT_THE_START
-    assert {(one.objects, one.bytes) for one in found} == {(0, 0)}
-    assert len({one.created_at for one in found}) == 1
+    assert [bucket.name for bucket in found] == AT_THE_START
+    assert {(bucket.objects, bucket.bytes) for bucket in found} == {(0, 0)}
+    assert len({bucket.created_at for bucket in found}) == 1
     assert found[0].created_at <= harness.now()
-    assert all(one.description for one in found)
+    assert all(bucket.description for bucket in found)
 
 
 def test_a_new_bucket(harness: StoreHarness) -> None:
@@ -54,12 +54,12 @@ def test_a_new_bucket(harness: StoreHarness) -> None:
     assert harness.store.define_bucket("plain").description is None
 
 
-def test_defining_again(harness: StoreHarness) -> None:
+def test_redefining_changes_only_the_description(harness: StoreHarness) -> None:
     """Redefining a bucket changes only its description. If nothing changes, nothing is written."""
     harness.store.define_bucket("drafts", "one")
     harness.store.put_object("drafts", "k", b"xyz")
     harness.world.pass_seconds(5)
-    before = next(one for one in harness.store.buckets() if one.name == "drafts")
+    before = next(bucket for bucket in harness.store.buckets() if bucket.name == "drafts")
     for same in (None, "one"):
         assert unchanged(harness, harness.store.define_bucket, "drafts", same) == before
 
@@ -70,7 +70,7 @@ def test_defining_again(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("bad", ["", "Drafts", "a b", "a/b", "a\n", "x" * 65, "é", "..", 1, None])
-def test_the_form_of_a_bucket(harness: StoreHarness, bad: object) -> None:
+def test_invalid_bucket_names_are_rejected(harness: StoreHarness, bad: object) -> None:
     """Bucket names must be valid names."""
     refused(harness, "invalid_request", harness.store.define_bucket, bad)
     assert harness.store.define_bucket("x" * 64).name == "x" * 64
@@ -88,7 +88,7 @@ def test_buckets_need_the_store_scope(harness: StoreHarness) -> None:
     stranger = harness.key(scopes=["admin"])
     refused(harness, "forbidden", stranger.buckets)
     refused(harness, "forbidden", stranger.define_bucket, "drafts")
-    assert [one.name for one in harness.key(scopes=["store"]).buckets()] == AT_THE_START
+    assert [bucket.name for bucket in harness.key(scopes=["store"]).buckets()] == AT_THE_START
 
 
 def test_totals_equal_a_recount(harness: StoreHarness) -> None:

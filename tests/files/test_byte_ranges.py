@@ -57,12 +57,12 @@ def test_one_range_of_ten_bytes(header: str, first_and_length: object) -> None:
     ],
     ids=lambda value: repr(value)[:30],
 )  # fmt: skip
-def test_what_is_ignored(header: str | None) -> None:
+def test_unsupported_headers_are_ignored(header: str | None) -> None:
     """Other units, malformed headers and multiple ranges select the whole content."""
     assert [outcome(header, size) for size in (0, 1, 10)] == [None] * 3
 
 
-def test_nothing_has_no_ranges() -> None:
+def test_ranges_of_empty_content() -> None:
     """For empty content, no start offset is valid and a suffix range selects everything."""
     assert [outcome(header, 0) for header in ("bytes=0-", "bytes=0-0", "bytes=-0")] == [REFUSED] * 3
     assert outcome("bytes=-5", 0) is None
@@ -98,13 +98,13 @@ HEADERS = st.tuples(st.sampled_from(["bytes=", "BYTES=", "byte=", "bytes", ""]),
 
 @given(HEADERS, st.integers(0, 40))
 @example("bytes=-99", 0)
-def test_any_header_against_the_words_of_the_rfc(header: str, size: int) -> None:
+def test_parser_matches_a_reference_implementation(header: str, size: int) -> None:
     """The parser agrees with a reference implementation that lists the bytes one by one."""
     assert outcome(header, size) == _by_listing(header, size)
 
 
 @given(st.text(max_size=40), st.integers(0, 100))
-def test_any_text_is_answered(header: str, size: int) -> None:
+def test_no_header_crashes_the_parser(header: str, size: int) -> None:
     """No header crashes the parser, and every result lies within the content."""
     answer = outcome(header, size)
     if isinstance(answer, tuple):
@@ -113,7 +113,7 @@ def test_any_text_is_answered(header: str, size: int) -> None:
 
 
 @given(st.binary(max_size=30), st.none() | st.integers(-40, 40), st.none() | st.integers(-40, 40))
-def test_slices_as_python_writes_them(data: bytes, start: int | None, stop: int | None) -> None:
+def test_header_matches_the_python_slice(data: bytes, start: int | None, stop: int | None) -> None:
     """The header for a slice selects exactly the bytes that the Python slice would."""
     try:
         header = header_for(start, stop)
@@ -139,9 +139,9 @@ def _by_listing(header: str, size: int) -> object:
     if first and last and int(last) < int(first):
         return None
     if first:
-        asked = [n for n in everything if int(first) <= n and (not last or n <= int(last))]
+        selected = [n for n in everything if int(first) <= n and (not last or n <= int(last))]
     else:
-        asked = [n for n in everything if n >= size - int(last)]
+        selected = [n for n in everything if n >= size - int(last)]
         if size == 0 and int(last):
             return None
-    return (asked[0], len(asked)) if asked else REFUSED
+    return (selected[0], len(selected)) if selected else REFUSED

@@ -80,7 +80,7 @@ def test_history_pages(harness: StoreHarness) -> None:
     assert harness.store.object_history("kits", "k", after=5).versions == []
 
 
-def test_a_lost_comparison(harness: StoreHarness) -> None:
+def test_wrong_expected_version_conflicts(harness: StoreHarness) -> None:
     """A wrong expected version is a conflict that reports the current one, and nothing is staged."""
     put = harness.store.put_object
     refusal = refused(harness, "version_conflict", put, "nouns", "k", bytes(3 * MIB), 1)
@@ -98,7 +98,7 @@ def test_a_lost_comparison(harness: StoreHarness) -> None:
     assert put("nouns", "k", b"3", 2).version == 3
 
 
-def test_a_comparison_lost_on_the_way(harness: StoreHarness) -> None:
+def test_write_during_an_upload_conflicts(harness: StoreHarness) -> None:
     """A version written during an upload wins, and the next reap removes the staged chunks."""
 
     class Overtaken(io.BytesIO):
@@ -128,7 +128,7 @@ def test_versions_share_their_blobs(harness: StoreHarness) -> None:
     assert [line.type for line in harness.log()].count("blob_stored") == 1
 
 
-def test_the_largest_object(harness: StoreHarness) -> None:
+def test_object_size_limit(harness: StoreHarness) -> None:
     """16 MiB are an object, one byte more is refused and leaves no version."""
     assert harness.store.put_object("nouns", "k", bytes(16 * MIB)).size == 16 * MIB
     refused(harness, "invalid_request", harness.store.put_object, "nouns", "k", bytes(16 * MIB + 1), 1)
@@ -137,7 +137,7 @@ def test_the_largest_object(harness: StoreHarness) -> None:
     assert harness.store.object_meta("nouns", "k").version == 1
 
 
-def test_an_object_whose_bytes_are_damaged(harness: StoreHarness) -> None:
+def test_damaged_version_is_never_returned(harness: StoreHarness) -> None:
     """A damaged version is refused whole and in slices; its meta and its other versions stay readable."""
     harness.store.put_object("nouns", "k", b"first")
     meta = harness.store.put_object("nouns", "k", b"second", 1)
@@ -177,12 +177,12 @@ def test_a_prefix_is_literal(harness: StoreHarness, prefix: str) -> None:
     assert found == expected
 
 
-def test_the_form_of_an_object(harness: StoreHarness) -> None:
+def test_invalid_object_requests_are_rejected(harness: StoreHarness) -> None:
     """Invalid keys, versions, types, prefixes and limits are rejected with the field's name."""
     store = harness.store
     for key in ("", ".", "..", "a/b", "a b", "a\n", "é", "%61", "-a", "x" * 257, 1, None):
-        said = refused(harness, "invalid_request", store.put_object, "nouns", key, b"")
-        assert "key" in said.detail
+        error = refused(harness, "invalid_request", store.put_object, "nouns", key, b"")
+        assert "key" in error.detail
         refused(harness, "invalid_request", store.get_object, "nouns", key)
         refused(harness, "invalid_request", store.object_meta, "nouns", key)
         refused(harness, "invalid_request", store.object_history, "nouns", key)
@@ -202,7 +202,7 @@ def test_the_form_of_an_object(harness: StoreHarness) -> None:
     assert store.put_object("nouns", "x" * 256, b"", content_type='text/plain; charset="utf-8"').version == 1
 
 
-def test_what_is_not_there(harness: StoreHarness) -> None:
+def test_unknown_items_are_not_found(harness: StoreHarness) -> None:
     """Every operation reports unknown buckets, keys and versions as not found."""
     store = harness.store
     store.put_object("nouns", "k", b"")

@@ -78,7 +78,7 @@ def test_an_abandoned_put_is_swept_after_an_hour(harness: StoreHarness) -> None:
     assert harness.world.reached.count("sweep.written") == 3
 
 
-def test_every_chunk_gives_another_hour(harness: StoreHarness) -> None:
+def test_each_chunk_extends_the_deadline(harness: StoreHarness) -> None:
     """A slow put is not swept as long as its chunks come less than an hour apart."""
     put = staged(harness, 3)
     for _ in put:
@@ -90,7 +90,7 @@ def test_every_chunk_gives_another_hour(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("ended", [False, True])
-def test_a_put_that_comes_back_after_the_sweep(harness: StoreHarness, ended: bool) -> None:
+def test_swept_upload_cannot_continue(harness: StoreHarness, ended: bool) -> None:
     """An upload whose chunks were swept can neither continue nor be published."""
     put = staged(harness, 8)
     for taken in put:
@@ -107,7 +107,7 @@ def test_a_put_that_comes_back_after_the_sweep(harness: StoreHarness, ended: boo
     assert left(harness) == (0, 0)
 
 
-def test_a_sweep_that_was_cut_off_lets_nobody_publish(harness: StoreHarness) -> None:
+def test_partly_swept_upload_cannot_be_published(harness: StoreHarness) -> None:
     """Once a sweep has deleted some chunks of an upload, its put is refused though others are still there."""
     put = begun(harness, 8)
     harness.world.pass_seconds(UPLOAD_SECONDS)
@@ -119,7 +119,7 @@ def test_a_sweep_that_was_cut_off_lets_nobody_publish(harness: StoreHarness) -> 
     assert left(harness) == (0, 0)
 
 
-def test_two_that_put_the_same(harness: StoreHarness) -> None:
+def test_concurrent_identical_uploads_create_one_blob(harness: StoreHarness) -> None:
     """Two interleaved uploads of the same content create one blob, and the second upload is swept."""
     first, second = begun(harness, 2), begun(harness, 2)
     list(first)
@@ -131,7 +131,7 @@ def test_two_that_put_the_same(harness: StoreHarness) -> None:
     assert len(harness.store.get_blob(hashlib.sha256(b"x" * MIB * 2).hexdigest())) == 2 * MIB
 
 
-def test_two_that_mend_the_same(harness: StoreHarness) -> None:
+def test_concurrent_repairs_replace_the_blob_once(harness: StoreHarness) -> None:
     """Two uploads that both find a blob damaged repair it once, and the surplus chunks are swept."""
     data = b"x" * MIB * 2
     name = harness.store.put_blob(data)
@@ -147,7 +147,7 @@ def test_two_that_mend_the_same(harness: StoreHarness) -> None:
     assert harness.store.get_blob(name) == data
 
 
-def test_sweeping_reaches_no_blob(harness: StoreHarness) -> None:
+def test_published_blob_is_never_swept(harness: StoreHarness) -> None:
     """A published blob is never swept."""
     name = harness.store.put_blob(io.BytesIO(b"kept"))
     harness.world.pass_seconds(10 * UPLOAD_SECONDS)
@@ -157,7 +157,7 @@ def test_sweeping_reaches_no_blob(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("piece", ["text", None, 5])
-def test_a_file_that_gives_no_bytes(harness: StoreHarness, piece: Any) -> None:
+def test_file_that_yields_no_bytes_is_rejected(harness: StoreHarness, piece: Any) -> None:
     """A text file, or a non-blocking file without data, is rejected at any point of the upload."""
 
     class Odd(io.BytesIO):

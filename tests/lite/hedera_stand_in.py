@@ -159,18 +159,18 @@ class Network:
             made = receipt(status=code("SUCCESS"))
             made.topicID.topicNum = int(topic_id.rpartition(".")[2])
             return made
-        asked = body.consensusSubmitMessage
-        topic_id = _entity(asked.topicID, "topicNum")
+        request = body.consensusSubmitMessage
+        topic_id = _entity(request.topicID, "topicNum")
         if topic_id not in self.topics:
             return receipt(status=code("INVALID_TOPIC_ID"))
         if self.topics[topic_id].submit_key not in signers:
             return receipt(status=code("INVALID_SIGNATURE"))
         if (fee := self.topics[topic_id].fee) and body.max_custom_fees:
-            limits = [one.amount for limit in body.max_custom_fees for one in limit.fees]
+            limits = [fee.amount for limit in body.max_custom_fees for fee in limit.fees]
             if max(limits) < fee:
                 return receipt(status=code("MAX_CUSTOM_FEE_LIMIT_EXCEEDED"))
         self.charged += fee
-        return self.put(topic_id, asked.message)
+        return self.put(topic_id, request.message)
 
 
 def _entity(thing: Any, number: str) -> str:
@@ -278,8 +278,8 @@ class MirrorPages(BaseHTTPRequestHandler):
             with network.lock:
                 rows = [row for row in network.rows(topic_id) if network.shows(row["sequence_number"])]
             for name, value in (("sequencenumber", _number), ("timestamp", _nanoseconds)):
-                for asked in query.get(name, ()):
-                    how, _, given = asked.rpartition(":")
+                for condition in query.get(name, ()):
+                    how, _, given = condition.rpartition(":")
                     rows = [row for row in rows if self.COMPARED[how or "eq"](value(row), _as_number(given))]
             if network.stuck:
                 rows = network.rows(topic_id)

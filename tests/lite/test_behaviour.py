@@ -26,7 +26,7 @@ from tests.lite.workspace_helpers import (
 )
 
 
-def test_claimed_for_an_eligible_agent(store: Tessera) -> None:
+def test_eligible_agent_claims_a_task(store: Tessera) -> None:
     """An eligible agent gets the one available task: details, lease and a proof that the log has."""
     furnish(store)
     task_id = put(store, required_capabilities=["english"])
@@ -46,7 +46,7 @@ def test_claimed_for_an_eligible_agent(store: Tessera) -> None:
     assert_sound(store)
 
 
-def test_a_won_claim_is_a_lease(store: Tessera, world: World) -> None:
+def test_won_claim_is_a_lease(store: Tessera, world: World) -> None:
     """A lite lease supports heartbeat, split, park, release and submit. A heartbeat never shortens it."""
     furnish(store)
     put(store)
@@ -58,14 +58,14 @@ def test_a_won_claim_is_a_lease(store: Tessera, world: World) -> None:
     assert agent.park(first.task_id, first.fencing_token, "which tone?").state == "waiting"
     store.resume(first.task_id, "kind")
     second = agent.claim_next("drafts", "agt_ann", "2")
-    assert [one.input for one in second.inputs] == ["kind"]
+    assert [item.input for item in second.inputs] == ["kind"]
     child = {"brief": {"title": "a part", "brief": "do it"}}
     (part,) = agent.split(second.task_id, second.fencing_token, [child])
     third = agent.claim_next("drafts", "agt_bob", "3")
     assert (third.task_id, third.title, third.brief, third.input) == (part, "a part", "do it", None)
     agent.submit(part, third.fencing_token, {"text": "done"}, "part")
     fourth = agent.claim_next("drafts", "agt_ann", "4")
-    assert [one.output for one in fourth.children] == [{"text": "done"}]
+    assert [child.output for child in fourth.children] == [{"text": "done"}]
     assert agent.release(fourth.task_id, fourth.fencing_token).state == "ready"
     fifth = agent.claim_next("drafts", "agt_ann", "5")
     assert agent.submit(fifth.task_id, fifth.fencing_token, "all", "all").state == "done"
@@ -109,16 +109,16 @@ def test_rejected_without_a_write(
     had = {"role_ids": [ROLE], "capabilities": ["english"], **agent}
     store.define_agent("ws_a", "agt_ann", **had)
 
-    asked = {"queue_id": "drafts", "agent_id": "agt_ann", "idempotency_key": "once", **ask}
-    assert store.claim_next(**asked) == Rejected(reason, retryable=False)
+    request = {"queue_id": "drafts", "agent_id": "agt_ann", "idempotency_key": "once", **ask}
+    assert store.claim_next(**request) == Rejected(reason, retryable=False)
     if reason != "queue_not_found":
-        del asked["queue_id"]
-        assert store.claim_task(task_id, **asked) == Rejected(reason, retryable=False)
+        del request["queue_id"]
+        assert store.claim_task(task_id, **request) == Rejected(reason, retryable=False)
     assert messages(store) == []
     assert list(claims(store)) == []
 
 
-def test_a_key_without_the_scope(store: Tessera) -> None:
+def test_key_without_the_scope_is_rejected(store: Tessera) -> None:
     """A key without `agent:runtime`, or without the queue or kind, gets only `unauthorized_scope`."""
     furnish(store)
     task_id = put(store)
@@ -130,7 +130,7 @@ def test_a_key_without_the_scope(store: Tessera) -> None:
     assert messages(store) == []
 
 
-def test_the_next_candidate_after_a_missed_race(store: Tessera) -> None:
+def test_lost_race_tries_the_next_candidate(store: Tessera) -> None:
     """An agent that loses its first candidate wins the second within the same call."""
     furnish(store)
     first, second = put(store, priority=1), put(store)
@@ -140,7 +140,7 @@ def test_the_next_candidate_after_a_missed_race(store: Tessera) -> None:
     answer = ann.finish()
 
     assert (answer.status, answer.task_id) == ("claimed", second)
-    assert [one.state for one in claims(store)] == ["missed", "claimed", "claimed"]
+    assert [claim.state for claim in claims(store)] == ["missed", "claimed", "claimed"]
     assert len(messages(store)) == 3
     assert_sound(store)
 
@@ -158,7 +158,7 @@ def test_no_more_than_three_candidates(store: Tessera) -> None:
         ann.take()
 
     assert ann.finish() == NoTasks(agent_id="agt_ann", queue_id="drafts", retry_after_seconds=1)
-    assert [one.state for one in claims(store)].count("missed") == 3
+    assert [claim.state for claim in claims(store)].count("missed") == 3
     assert store.task(tasks[3]).state == "ready"
     assert_sound(store)
 
@@ -192,7 +192,7 @@ def test_order_of_candidates(store: Tessera, world: World) -> None:
     assert [won(store).task_id for _ in range(4)] == [high, late, later, last]
 
 
-def test_asked_roles_narrow_the_choice(store: Tessera) -> None:
+def test_requested_roles_narrow_the_choice(store: Tessera) -> None:
     """Requested roles that the agent does not have are ignored."""
     furnish(store)
     store.define_role("ws_a", "role_b", "B")
@@ -203,7 +203,7 @@ def test_asked_roles_narrow_the_choice(store: Tessera) -> None:
     assert isinstance(store.claim_next("drafts", "agt_ann", fresh(), ["role_b"]), NoTasks)
 
 
-def test_what_is_not_ready_is_no_candidate(store: Tessera) -> None:
+def test_unready_tasks_are_not_candidates(store: Tessera) -> None:
     """Tasks with unfinished dependencies and tasks in a paused queue cannot be claimed."""
     furnish(store)
     first = put(store)
@@ -217,7 +217,7 @@ def test_what_is_not_ready_is_no_candidate(store: Tessera) -> None:
     assert len(messages(store)) == 1
 
 
-def test_a_dependency_elsewhere_is_named_by_its_place(store: Tessera) -> None:
+def test_foreign_dependency_is_reported_by_index(store: Tessera) -> None:
     """A dependency outside the workspace is not found, and the error gives its zero-based index."""
     furnish(store)
     store.define_queue("plain")
@@ -226,13 +226,13 @@ def test_a_dependency_elsewhere_is_named_by_its_place(store: Tessera) -> None:
         put(store, depends_on=[first, outside])
 
 
-def test_a_lease_as_long_as_asked(store: Tessera, world: World) -> None:
+def test_lease_duration_precedence(store: Tessera, world: World) -> None:
     """The lease duration comes from the request, or else the role, or else the queue."""
     furnish(store)
     store.define_queue("drafts", lease_seconds=700)
-    for asked, seconds in ((1, 1), (3_600, 3_600), (None, 700)):
+    for requested, seconds in ((1, 1), (3_600, 3_600), (None, 700)):
         put(store)
-        answer = won(store, lease_seconds=asked)
+        answer = won(store, lease_seconds=requested)
         assert messages(store)[-1].lease_seconds == seconds
         world.pass_seconds(seconds)
         assert store.reap() == 1
@@ -244,7 +244,7 @@ def test_a_lease_as_long_as_asked(store: Tessera, world: World) -> None:
 
 
 @pytest.mark.parametrize("workspace_id", ["ws_b", "ws_none"])
-def test_nothing_across_workspaces(store: Tessera, workspace_id: str) -> None:
+def test_cross_workspace_claims_are_rejected(store: Tessera, workspace_id: str) -> None:
     """Another workspace's queue, agent and task are rejected exactly like missing ones, with no log write."""
     furnish(store, "ws_a", "drafts", "agt_ann")
     furnish(store, "ws_b", "letters", "agt_zoe")

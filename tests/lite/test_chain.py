@@ -22,7 +22,7 @@ def broken(topic: Rows) -> Break | None:
     return Chain(TOPIC).follow(topic)
 
 
-def test_a_right_topic() -> None:
+def test_valid_topic_passes() -> None:
     """A valid topic passes in one page, in several pages, and from any saved hash."""
     chain = Chain(TOPIC)
     assert [chain.follow(part) for part in (TOPIC_OF_NINE[:4], [], TOPIC_OF_NINE[4:])] == [None, None, None]
@@ -34,7 +34,7 @@ def test_a_right_topic() -> None:
 
 @given(place=st.integers(0, 8), field=st.sampled_from(["message", "running_hash"]), bit=st.integers(0, 71))
 @settings(max_examples=60, deadline=None)
-def test_a_flipped_bit_is_named(place: int, field: str, bit: int) -> None:
+def test_flipped_bit_is_reported(place: int, field: str, bit: int) -> None:
     """A flipped bit in a message or running hash is reported with its row."""
     row = TOPIC_OF_NINE[place]
     content = bytearray(getattr(row, field))
@@ -48,7 +48,7 @@ def test_a_flipped_bit_is_named(place: int, field: str, bit: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "says"),
+    ("fields", "expected"),
     [
         ({"payer_account_id": "0.0.1003"}, "running hash"),
         ({"payer_account_id": "me"}, "entity"),
@@ -62,17 +62,17 @@ def test_a_flipped_bit_is_named(place: int, field: str, bit: int) -> None:
         ({"running_hash_version": 2}, "version"),
     ],
 )
-def test_whatever_is_changed_is_named(fields: dict[str, object], says: str) -> None:
+def test_any_changed_field_is_reported(fields: dict[str, object], expected: str) -> None:
     """A change to any other field of a row is detected too."""
     found = broken([*TOPIC_OF_NINE[:4], changed(TOPIC_OF_NINE[4], **fields), *TOPIC_OF_NINE[5:]])
 
     assert found is not None
     assert found.sequence_number == 5
-    assert says in found.reason
+    assert expected in found.reason
 
 
 @pytest.mark.parametrize(
-    ("change", "number", "says"),
+    ("change", "number", "expected"),
     [
         (lambda t: t[1:], 1, "is missing: found row 2"),
         (lambda t: t[:4] + t[5:], 5, "is missing: found row 6"),
@@ -82,15 +82,17 @@ def test_whatever_is_changed_is_named(fields: dict[str, object], says: str) -> N
         (lambda t: [*t[:4], changed(t[4], sequence_number=50), *t[5:]], 5, "is missing: found row 50"),
     ],
 )
-def test_missing_and_swapped_rows_are_named(change: Callable[[Rows], Rows], number: int, says: str) -> None:
+def test_missing_and_swapped_rows_are_reported(
+    change: Callable[[Rows], Rows], number: int, expected: str
+) -> None:
     """Missing, duplicated and swapped rows are reported."""
     found = broken(change(TOPIC_OF_NINE))
 
     assert found is not None
-    assert (found.sequence_number, says in found.reason) == (number, True)
+    assert (found.sequence_number, expected in found.reason) == (number, True)
 
 
-def test_swapped_messages_are_named() -> None:
+def test_swapped_messages_are_reported() -> None:
     """Two rows that have exchanged all but their numbers are named by the first of them."""
     first, second = TOPIC_OF_NINE[3], TOPIC_OF_NINE[4]
     topic = list(TOPIC_OF_NINE)

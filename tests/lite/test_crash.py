@@ -53,7 +53,7 @@ def walk() -> Iterator[str]:
         yield from (f"{point}:{nth}" for nth in range(times - 9, times + 1, 1 if LONG else 6))
 
 
-def test_the_day_passes_every_point() -> None:
+def test_scenario_reaches_every_crash_point() -> None:
     """The scenario reaches every lite crash point."""
     assert {point for point in named_in(SOURCE / "lite") if not passed()[point]} == set()
 
@@ -70,10 +70,14 @@ def test_crash(tmp_path: Path, stop: str, monkeypatch: pytest.MonkeyPatch) -> No
     runtime = replace(world.runtime(), new_id=real_runtime().new_id)
     with tessera.open(path, runtime=runtime) as store:
         store.recover_claims()
-        said: dict[str, Any] = {}
-        day(store, world, lambda name, answer: said.update({name: msgspec.to_builtins(with_values(answer))}))
+        responses: dict[str, Any] = {}
+        day(
+            store,
+            world,
+            lambda name, answer: responses.update({name: msgspec.to_builtins(with_values(answer))}),
+        )
         for name, answer in given:
             if answer["status"] == "claimed":
-                assert said[name]["claim_id"] == answer["claim_id"], name
-        assert not [one for one in claims(store) if one.state == "reserved"]
+                assert responses[name]["claim_id"] == answer["claim_id"], name
+        assert not [claim for claim in claims(store) if claim.state == "reserved"]
         assert_sound(store)

@@ -21,7 +21,7 @@ from tests.lite.log_helpers import chained, message
 from tests.lite.on_network import done, log_of
 
 
-def test_a_message_goes_there_and_comes_back(network: Network, log: HederaLog) -> None:
+def test_message_round_trip(network: Network, log: HederaLog) -> None:
     """A message is appended once and unchanged, its pending proof matches the mirror, and the chain holds."""
     topic = network.add_topic()
     proofs = [done(log.append(topic, message(fencing_token=n))) for n in (1, 2, 3)]
@@ -41,7 +41,7 @@ def test_a_message_goes_there_and_comes_back(network: Network, log: HederaLog) -
     assert network.receipts.keys() >= {proof.transaction_id for proof in proofs}
 
 
-def test_a_topic_is_made(network: Network, log: HederaLog) -> None:
+def test_created_topic_requires_the_submit_key(network: Network, log: HederaLog) -> None:
     """A topic that the log makes takes the log's messages, and none that another key signed."""
     topic = done(log.make_topic())
     stranger = log_of(network, World(), submit_key=None)
@@ -54,7 +54,7 @@ def test_a_topic_is_made(network: Network, log: HederaLog) -> None:
     stranger.close()
 
 
-def test_many_at_once(network: Network, log: HederaLog) -> None:
+def test_concurrent_appends(network: Network, log: HederaLog) -> None:
     """Concurrent appends get distinct sequence numbers."""
     topic = network.add_topic()
     places: list[int] = []
@@ -75,7 +75,7 @@ def test_many_at_once(network: Network, log: HederaLog) -> None:
     assert chained(msgspec.convert(network.rows(topic), list[TopicMessage]))
 
 
-def test_more_than_a_page(network: Network, log: HederaLog) -> None:
+def test_multiple_pages_are_read(network: Network, log: HederaLog) -> None:
     """Reading follows the mirror's pagination in order, up to the limit."""
     topic = network.add_topic()
     for n in range(250):
@@ -87,7 +87,7 @@ def test_more_than_a_page(network: Network, log: HederaLog) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 1_025])
-def test_one_chunk(network: Network, log: HederaLog, content: bytes) -> None:
+def test_message_over_one_chunk_is_rejected(network: Network, log: HederaLog, content: bytes) -> None:
     """A message larger than one chunk is rejected before it is sent."""
     topic = network.add_topic()
     with pytest.raises(InvalidRequest):

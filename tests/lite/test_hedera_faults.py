@@ -20,7 +20,7 @@ from tests.lite.on_network import done, log_of
 
 
 @pytest.mark.parametrize("fault", ["lost after", "lost before", "BUSY", "PLATFORM_TRANSACTION_NOT_CREATED"])
-def test_sent_again_it_stands_there_once(network: Network, log: HederaLog, fault: str) -> None:
+def test_resent_message_is_recorded_once(network: Network, log: HederaLog, fault: str) -> None:
     """A lost response, a lost request and a busy node each result in exactly one message and proof."""
     topic = network.add_topic()
     network.faults[:] = [fault]
@@ -31,7 +31,7 @@ def test_sent_again_it_stands_there_once(network: Network, log: HederaLog, fault
     assert done(log.append(topic, message(fencing_token=2))).sequence_number == 2
 
 
-def test_a_message_that_comes_later(network: Network, log: HederaLog) -> None:
+def test_late_message_is_recorded_once(network: Network, log: HederaLog) -> None:
     """A message that is accepted late, while it is being resent, appears only once."""
     topic = network.add_topic()
     network.faults[:] = ["late"]
@@ -40,7 +40,7 @@ def test_a_message_that_comes_later(network: Network, log: HederaLog) -> None:
     assert proof.sequence_number == len(network.rows(topic)) == 1
 
 
-def test_without_a_receipt_the_mirror_tells(network: Network, log: HederaLog) -> None:
+def test_mirror_replaces_a_missing_receipt(network: Network, log: HederaLog) -> None:
     """If the receipt is gone, the message is found on the mirror instead of being sent again."""
     topic = network.add_topic()
     network.put(topic, b"before", payer="0.0.666")
@@ -51,7 +51,7 @@ def test_without_a_receipt_the_mirror_tells(network: Network, log: HederaLog) ->
     assert proof.consensus_timestamp == network.rows(topic)[1]["consensus_timestamp"]
 
 
-def test_what_nobody_tells_is_uncertain(network: Network, log: HederaLog) -> None:
+def test_outcome_is_uncertain_without_receipt_or_mirror(network: Network, log: HederaLog) -> None:
     """Without a receipt or mirror, an accepted message is neither sent again nor reported as lost."""
     topic = network.add_topic()
     network.mute, network.shown = True, 0
@@ -64,7 +64,7 @@ def test_what_nobody_tells_is_uncertain(network: Network, log: HederaLog) -> Non
     assert [row.message for row in done(log.read(topic))] == [message()]
 
 
-def test_a_mirror_that_is_behind(network: Network, log: HederaLog) -> None:
+def test_lagging_mirror_delays_confirmation(network: Network, log: HederaLog) -> None:
     """While the mirror lags, a proof has no consensus time and reading its rows asks for a retry."""
     topic = network.add_topic()
     network.shown = 0
@@ -79,7 +79,7 @@ def test_a_mirror_that_is_behind(network: Network, log: HederaLog) -> None:
 
 
 @pytest.mark.parametrize("status", [429, 500, 503])
-def test_a_mirror_that_refuses(network: Network, log: HederaLog, status: int) -> None:
+def test_mirror_error_keeps_the_proof_valid(network: Network, log: HederaLog, status: int) -> None:
     """A mirror error does not invalidate the proof from the receipt, and reading reports the error."""
     topic = network.add_topic()
     network.mirror_status = status
@@ -91,21 +91,21 @@ def test_a_mirror_that_refuses(network: Network, log: HederaLog, status: int) ->
 
 
 @pytest.mark.parametrize(
-    ("fault", "said"),
+    ("fault", "status"),
     [("INSUFFICIENT_PAYER_BALANCE", "INSUFFICIENT_PAYER_BALANCE"), ("INVALID_TOPIC_ID", "INVALID_TOPIC_ID")],
 )
-def test_a_refusal_is_certain(network: Network, log: HederaLog, fault: str, said: str) -> None:
+def test_precheck_failure_is_definite(network: Network, log: HederaLog, fault: str, status: str) -> None:
     """A precheck failure is a definite error that includes the network's status."""
     topic = network.add_topic()
     network.faults[:] = [fault]
-    with pytest.raises(Unavailable, match=said) as refused:
+    with pytest.raises(Unavailable, match=status) as refused:
         done(log.append(topic, message()))
 
     assert refused.value.definite
     assert network.rows(topic) == []
 
 
-def test_a_refusal_after_an_uncertain_sending(network: Network, log: HederaLog) -> None:
+def test_rejection_after_an_uncertain_send_is_not_definite(network: Network, log: HederaLog) -> None:
     """A rejection is not definite if an earlier attempt may have succeeded."""
     topic = network.add_topic()
     network.faults[:] = ["lost after", "TRANSACTION_EXPIRED"]
@@ -114,7 +114,7 @@ def test_a_refusal_after_an_uncertain_sending(network: Network, log: HederaLog) 
     assert proof.sequence_number == len(network.rows(topic)) == 1
 
 
-def test_the_fee_has_a_bound(network: Network, world: World) -> None:
+def test_fee_is_capped(network: Network, world: World) -> None:
     """The fee limit is signed into the message, and a limit that is too low is rejected."""
     topic = network.add_topic()
     stingy = log_of(network, world, fee_hbar_max=0.001)
@@ -135,7 +135,7 @@ def test_an_unknown_topic(network: Network, log: HederaLog) -> None:
     assert done(log.read("0.0.9")) == []
 
 
-def test_nobody_there(world: World) -> None:
+def test_unreachable_network_fails_the_append(world: World) -> None:
     """An append to an unreachable network is never reported as successful."""
     nodes = Nodes({"127.0.0.1:1": NODES[0]}, ACCOUNT, key="11" * 32)
     log = HederaLog(nodes, Mirror("http://127.0.0.1:1"), world.runtime())
@@ -157,7 +157,7 @@ def test_a_busy_topic_without_a_receipt(network: Network, log: HederaLog) -> Non
     assert network.submits == 1
 
 
-def test_another_message_in_its_place(network: Network, log: HederaLog) -> None:
+def test_mismatched_mirror_message_fails_the_append(network: Network, log: HederaLog) -> None:
     """The append fails if the mirror has a different message at the receipt's position."""
     topic = network.add_topic()
     ours = network.put
@@ -173,7 +173,7 @@ def test_another_message_in_its_place(network: Network, log: HederaLog) -> None:
     assert not refused.value.definite
 
 
-def test_a_mirror_that_does_not_go_on(network: Network, log: HederaLog) -> None:
+def test_repeating_mirror_page_is_an_error(network: Network, log: HederaLog) -> None:
     """A mirror that keeps returning the same page causes an error instead of an endless loop."""
     topic = network.add_topic()
     for n in range(3):
@@ -183,7 +183,7 @@ def test_a_mirror_that_does_not_go_on(network: Network, log: HederaLog) -> None:
         done(log.read(topic, 5))
 
 
-def test_no_fee_of_a_topic_s_own_is_paid(network: Network, log: HederaLog) -> None:
+def test_custom_topic_fees_are_capped(network: Network, log: HederaLog) -> None:
     """Custom fees are capped, so that a topic's owner cannot charge the account arbitrary amounts."""
     topic = network.add_topic()
     network.topics[topic].fee = 1
@@ -195,7 +195,7 @@ def test_no_fee_of_a_topic_s_own_is_paid(network: Network, log: HederaLog) -> No
 
 
 @pytest.mark.parametrize("busy", NODES)
-def test_a_busy_node_holds_up_no_message(network: Network, log: HederaLog, busy: str) -> None:
+def test_busy_node_is_skipped_on_retry(network: Network, log: HederaLog, busy: str) -> None:
     """A retry goes to a different node."""
     topic = network.add_topic()
     network.busy = {busy}
@@ -205,7 +205,7 @@ def test_a_busy_node_holds_up_no_message(network: Network, log: HederaLog, busy:
     assert network.submits <= 8
 
 
-def test_a_network_of_one_s_own_keeps_its_nodes(network: Network, log: HederaLog) -> None:
+def test_custom_network_keeps_its_nodes(network: Network, log: HederaLog) -> None:
     """The SDK keeps the configured nodes after an invalid-node error."""
     topic = network.add_topic()
     network.faults[:] = ["INVALID_NODE_ACCOUNT"]
@@ -214,7 +214,7 @@ def test_a_network_of_one_s_own_keeps_its_nodes(network: Network, log: HederaLog
     assert done(log.append(topic, message(fencing_token=2))).sequence_number == 2
 
 
-def test_rows_end_before_a_hole(network: Network, log: HederaLog) -> None:
+def test_rows_stop_at_a_gap(network: Network, log: HederaLog) -> None:
     """Rows after a gap in the mirror's data are not used."""
     topic = network.add_topic()
     for number in range(1, 5):
@@ -243,7 +243,7 @@ def test_a_mirror_with_short_pages(network: Network, log: HederaLog, monkeypatch
     assert done(log.append(topic, message())).sequence_number == 41
 
 
-def test_a_receipt_is_looked_for_all_the_time(network: Network, world: World) -> None:
+def test_receipt_polling_does_not_back_off(network: Network, world: World) -> None:
     """Receipt polling does not back off exponentially, so a receipt on the sixth poll is found in time."""
     nodes = log_of(network, world)._network
     signed = nodes.sign(network.add_topic(), message())
@@ -255,7 +255,7 @@ def test_a_receipt_is_looked_for_all_the_time(network: Network, world: World) ->
     nodes.close()
 
 
-def test_a_slow_look_up_of_the_nodes_holds_nobody_up(
+def test_slow_node_discovery_does_not_block_calls(
     network: Network, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """During node discovery, calls fail with a definite error. Discovery continues for later calls."""

@@ -73,7 +73,7 @@ def test_a_rival_on_the_network(on_hedera: Tessera, network: Network, payer: str
     assert len(network.rows(topic_of(on_hedera))) == 2
 
 
-def test_a_mirror_that_is_behind(on_hedera: Tessera, network: Network, world: World) -> None:
+def test_lagging_mirror_delays_confirmation(on_hedera: Tessera, network: Network, world: World) -> None:
     """No claim wins while the mirror lags. It is settled later and returned for the same idempotency key."""
     task_id = put(on_hedera)
     network.shown = 0
@@ -89,7 +89,7 @@ def test_a_mirror_that_is_behind(on_hedera: Tessera, network: Network, world: Wo
     assert len(network.rows(topic_of(on_hedera))) == 1
 
 
-def test_who_does_not_reach_the_network_leaves_it(
+def test_local_process_leaves_network_claims_alone(
     on_hedera: Tessera, network: Network, world: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """A process configured for the local log leaves network claims alone and reports their topic as
@@ -110,7 +110,7 @@ def test_who_does_not_reach_the_network_leaves_it(
     assert on_hedera.recover_claims().claimed == 1
 
 
-def test_what_a_mirror_does_not_show_yet(on_hedera: Tessera, network: Network) -> None:
+def test_missing_row_is_a_finding_only_for_verified_proofs(on_hedera: Tessera, network: Network) -> None:
     """A row that is missing from the mirror is a finding for a verified proof, but not for a pending one."""
     for _ in range(2):
         put(on_hedera)
@@ -125,7 +125,9 @@ def test_what_a_mirror_does_not_show_yet(on_hedera: Tessera, network: Network) -
     assert "row 2 is missing" in (found.finding or "")
 
 
-def test_a_mirror_that_lies(on_hedera: Tessera, network: Network, caplog: pytest.LogCaptureFixture) -> None:
+def test_tampered_mirror_row_is_reported(
+    on_hedera: Tessera, network: Network, caplog: pytest.LogCaptureFixture
+) -> None:
     """A changed row leaves proofs pending, and is reported in the log and by `verify`."""
     for _ in range(2):
         put(on_hedera)
@@ -141,7 +143,7 @@ def test_a_mirror_that_lies(on_hedera: Tessera, network: Network, caplog: pytest
     assert "row 2" in (on_hedera.verify_topics().topics[0].finding or "")
 
 
-def test_settings_that_lack_something(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_incomplete_settings_fail_only_claims(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Incomplete network settings fail a claim but not opening the store. Only a network can create
     topics.
     """
@@ -161,7 +163,7 @@ def test_settings_that_lack_something(tmp_path: Path, monkeypatch: pytest.Monkey
 @pytest.mark.parametrize(
     ("network", "names"), [("testent", "TESSERA_HEDERA_NETWORK"), ("0.0.3=a:1", "TESSERA_LITE_MIRROR")]
 )
-def test_what_a_network_lacks(
+def test_invalid_network_setting_is_rejected(
     network: str, names: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An unknown network, or a node list without a mirror, is rejected with the variable's name."""
@@ -177,9 +179,7 @@ def test_what_a_network_lacks(
         store.make_topic()
 
 
-def test_a_hole_in_the_mirror_s_rows_makes_no_winner(
-    on_hedera: Tessera, network: Network, world: World
-) -> None:
+def test_gap_in_mirror_rows_yields_no_winner(on_hedera: Tessera, network: Network, world: World) -> None:
     """While the mirror lacks the first claim's row, the second has not won, and the topic is not broken."""
     on_hedera.define_role("ws_a", ROLE, "Writer", accounts=[ACCOUNT, "0.0.77"])
     put(on_hedera, task_id="t_1")
@@ -196,7 +196,7 @@ def test_a_hole_in_the_mirror_s_rows_makes_no_winner(
     assert on_hedera.recover_claims().missed == 1
 
 
-def test_who_won_a_task_is_one_request(on_hedera: Tessera) -> None:
+def test_claims_are_listed_by_task(on_hedera: Tessera) -> None:
     """Claims can be listed by task, with their proofs."""
     tasks = [put(on_hedera) for _ in range(3)]
     for _ in tasks:
@@ -206,7 +206,7 @@ def test_who_won_a_task_is_one_request(on_hedera: Tessera) -> None:
     assert on_hedera.claims(task_id=tasks[1], state="missed").claims == []
 
 
-def test_how_many_tasks_one_call_contends_for(
+def test_contests_per_claim_are_configurable(
     on_hedera: Tessera, network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The number of contests per claim is configurable, because each one costs a message."""

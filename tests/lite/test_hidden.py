@@ -74,7 +74,7 @@ def said(ask: Ask, key: Tessera, queue: str, task: str) -> str:
     except TesseraError as refusal:
         answer = refusal.problem()
     if isinstance(answer, list):
-        answer = [one.problem() if isinstance(one, TesseraError) else one for one in answer]
+        answer = [item.problem() if isinstance(item, TesseraError) else item for item in answer]
     return repr(answer).replace(queue, "QUEUE").replace(task, "TASK")
 
 
@@ -91,7 +91,7 @@ def populated(store: Tessera) -> Tessera:
 
 
 @pytest.mark.parametrize("ask", ASKS)
-def test_what_is_anothers_does_not_exist(populated: Tessera, ask: str) -> None:
+def test_other_workspaces_appear_not_to_exist(populated: Tessera, ask: str) -> None:
     """To other keys, a workspace's queue and task look exactly like ones that do not exist."""
     plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
     for key in (plain, agents_key(populated, "ws_b")):
@@ -101,7 +101,7 @@ def test_what_is_anothers_does_not_exist(populated: Tessera, ask: str) -> None:
 
 
 @pytest.mark.parametrize("ask", ["enqueue", "enqueue_batch", "claim", "claim_queues", "claim_batch"])
-def test_the_log_is_the_only_way_in(populated: Tessera, ask: str) -> None:
+def test_workspace_queue_accepts_only_lite_operations(populated: Tessera, ask: str) -> None:
     """A workspace's queue accepts only lite operations, even from keys that can see it."""
     admin = populated.as_key(populated.issue_key(scopes=["admin"]).key)
     populated.define_queue("plain")
@@ -109,7 +109,7 @@ def test_the_log_is_the_only_way_in(populated: Tessera, ask: str) -> None:
         assert "'forbidden'" in said(ASKS[ask], key, "drafts", "task_of_ws_a")
 
 
-def test_lists_and_numbers(populated: Tessera) -> None:
+def test_lists_and_counts_are_scoped_to_the_workspace(populated: Tessera) -> None:
     """Queues, counts, health, tasks and jobs show each key only its own workspace."""
     plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
     admin = populated.as_key(populated.issue_key(scopes=["admin"]).key)
@@ -146,7 +146,7 @@ def test_a_brief_is_shown_under_its_lease(populated: Tessera) -> None:
     assert populated.task(task_id).brief["title"] == SECRETS[0]
 
 
-def test_tombstones_say_little(populated: Tessera, world: World) -> None:
+def test_tombstones_omit_task_content(populated: Tessera, world: World) -> None:
     """A workspace task's tombstone has no error or hash, and the store scope reveals nothing else about
     it.
     """
@@ -194,7 +194,7 @@ def test_a_requeued_task_is_won_again(populated: Tessera) -> None:
     assert won(populated, agent="agt_ann").task_id == again
 
 
-def test_no_word_of_the_work_is_in_the_log(store: Tessera) -> None:
+def test_task_content_never_enters_the_log(store: Tessera) -> None:
     """No title, brief, input, output, id or key appears in the log, the claims or the events."""
     words = [f"word{number}xyz" for number in range(12)]
     furnish(store, "ws_" + words[0], "q" + words[1], "agt_" + words[2])
@@ -228,12 +228,12 @@ def test_equal_ids_look_unrelated(store: Tessera) -> None:
         furnish(store, name, queue)
         put(store, name, queue)
         won(store, queue)
-    one, two = messages(store)
+    first, second = messages(store)
     for field in ("workspace", "queue", "role", "task", "agent", "idempotency_sha256"):
-        assert getattr(one, field) != getattr(two, field)
-        found += [getattr(one, field), getattr(two, field)]
+        assert getattr(first, field) != getattr(second, field)
+        found += [getattr(first, field), getattr(second, field)]
     assert len(set(found)) == 12
-    assert commitment(store, "agent", "agt_ann") == one.agent
+    assert commitment(store, "agent", "agt_ann") == first.agent
     assert commitment(store, "agent", "agt_ann", "ws_b") == two.agent
 
 

@@ -33,7 +33,7 @@ CONFLICT = Rejected("idempotency_conflict", retryable=False)
 ENDED = Rejected("idempotency_conflict", retryable=True, retry_after_seconds=1)
 
 
-def test_the_same_claim_again(store: Tessera) -> None:
+def test_retry_returns_the_same_claim(store: Tessera) -> None:
     """A retry returns the same claim, lease and proof without a new message, but only to the same API key."""
     furnish(store)
     put(store), put(store)
@@ -56,7 +56,7 @@ def test_a_key_is_for_one_target(store: Tessera) -> None:
 
 
 @pytest.mark.parametrize("other", [{"lease_seconds": 60}, {"role_ids": [ROLE]}, {"role_ids": []}])
-def test_another_body_under_the_same_key(store: Tessera, other: dict[str, Any]) -> None:
+def test_key_reuse_with_other_options_conflicts(store: Tessera, other: dict[str, Any]) -> None:
     """Reusing a key with different options is a conflict, whatever the first response was."""
     furnish(store)
     assert isinstance(store.claim_next("drafts", "agt_ann", "nothing"), NoTasks)
@@ -68,7 +68,7 @@ def test_another_body_under_the_same_key(store: Tessera, other: dict[str, Any]) 
 
 
 @pytest.mark.parametrize("end", ["submit", "lapse", "release", "cancel"])
-def test_a_claim_whose_lease_has_ended(store: Tessera, world: World, end: str) -> None:
+def test_key_reuse_after_the_lease_conflicts(store: Tessera, world: World, end: str) -> None:
     """After the lease has ended, reusing the key is a retryable conflict."""
     furnish(store)
     put(store)
@@ -85,7 +85,7 @@ def test_a_claim_whose_lease_has_ended(store: Tessera, world: World, end: str) -
     assert len(messages(store)) == 1
 
 
-def test_no_tasks_for_a_while(store: Tessera, world: World) -> None:
+def test_no_tasks_is_replayed_until_its_retry_time(store: Tessera, world: World) -> None:
     """`no_tasks` is replayed until its retry time, even if a task arrives. Other keys can claim the task."""
     furnish(store)
     first = store.claim_next("drafts", "agt_ann", "once")
@@ -98,7 +98,7 @@ def test_no_tasks_for_a_while(store: Tessera, world: World) -> None:
     assert isinstance(store.claim_next("drafts", "agt_ann", "once"), Claimed)
 
 
-def test_a_rejection_for_a_day(store: Tessera, world: World) -> None:
+def test_rejection_is_replayed_for_a_day(store: Tessera, world: World) -> None:
     """A rejection is replayed for a day, even if the agent has become eligible."""
     furnish(store)
     put(store)
@@ -112,7 +112,7 @@ def test_a_rejection_for_a_day(store: Tessera, world: World) -> None:
     assert isinstance(store.claim_next("drafts", "agt_ann", "once"), Claimed)
 
 
-def test_answers_are_forgotten(store: Tessera, world: World) -> None:
+def test_expired_idempotency_records_are_deleted(store: Tessera, world: World) -> None:
     """Expired idempotency records are deleted, while claims and proofs are kept."""
     furnish(store)
     put(store)
@@ -126,10 +126,10 @@ def test_answers_are_forgotten(store: Tessera, world: World) -> None:
     world.pass_seconds(CLAIM_REPLAY_SECONDS)
     store.recover_claims()
     assert _requests(store) == 0
-    assert [one.state for one in claims(store)] == ["claimed"]
+    assert [claim.state for claim in claims(store)] == ["claimed"]
 
 
-def test_across_a_restart(tmp_path: Path, world: World) -> None:
+def test_responses_are_replayed_after_a_restart(tmp_path: Path, world: World) -> None:
     """Responses are replayed after the store is reopened."""
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
@@ -143,7 +143,7 @@ def test_across_a_restart(tmp_path: Path, world: World) -> None:
 
 
 @pytest.mark.parametrize("point", ["append_message", "settle_claim"])
-def test_asking_while_the_first_is_under_way(store: Tessera, point: str) -> None:
+def test_retry_waits_for_the_running_claim(store: Tessera, point: str) -> None:
     """A retry during a running claim waits, sends no second message, and gets the same response."""
     furnish(store)
     put(store), put(store)
@@ -157,7 +157,7 @@ def test_asking_while_the_first_is_under_way(store: Tessera, point: str) -> None
     assert len(messages(store)) == 1
 
 
-def test_asking_in_vain(store: Tessera) -> None:
+def test_retry_that_waits_too_long_is_rejected(store: Tessera) -> None:
     """A retry that waits too long, or a call that another overtakes, gets a retryable rejection."""
     furnish(store)
     put(store)
@@ -167,7 +167,7 @@ def test_asking_in_vain(store: Tessera) -> None:
     assert second.taken.count("PauseStep") == CLAIM_POLLS_MAX
 
 
-def test_another_body_while_the_first_is_under_way(store: Tessera) -> None:
+def test_other_options_during_a_running_claim_conflict(store: Tessera) -> None:
     """Different options for a key that is in progress are an immediate conflict."""
     furnish(store)
     put(store)
@@ -175,7 +175,7 @@ def test_another_body_while_the_first_is_under_way(store: Tessera) -> None:
     assert store.claim_next("drafts", "agt_ann", "once", lease_seconds=9) == CONFLICT
 
 
-def test_a_call_that_was_overtaken(store: Tessera, world: World) -> None:
+def test_overtaken_call_wins_nothing(store: Tessera, world: World) -> None:
     """A stalled call wins nothing after another call has taken over its key, so a key never has two
     leases.
     """
@@ -189,10 +189,10 @@ def test_a_call_that_was_overtaken(store: Tessera, world: World) -> None:
     assert fast.task_id == second
     put(store)
     assert slow.finish().claim_id == fast.claim_id
-    assert [one.state for one in claims(store)] == ["missed", "claimed", "claimed"]
+    assert [claim.state for claim in claims(store)] == ["missed", "claimed", "claimed"]
 
 
-def test_pending_is_no_answer() -> None:
+def test_pending_is_not_an_api_response() -> None:
     """The internal `Pending` marker is not one of the API's responses."""
     assert not issubclass(Pending, Claimed | NoTasks | Rejected)
 

@@ -30,13 +30,13 @@ def populated(store: Tessera) -> Tessera:
     return store
 
 
-def test_nothing_like_it_is_recalled(populated: Tessera) -> None:
+def test_search_hides_workspace_tasks(populated: Tessera) -> None:
     """Reflex matching and search reveal an ordinary dead task, but never a workspace's."""
     plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
     for key in (plain, populated):
         for guess in (WORDS, "seventeen lanterns", "seventen lantrns"):
-            assert [one.task_id for one in key.match_reflex(guess).warnings] == ["open"]
-        assert {one.ref for one in key.search_nouns("brass lanterns")} == {"negative.knowledge/open"}
+            assert [warning.task_id for warning in key.match_reflex(guess).warnings] == ["open"]
+        assert {result.ref for result in key.search_nouns("brass lanterns")} == {"negative.knowledge/open"}
         assert [key.search_nouns(word) for word in ("ws_a", "agt_ann", "role_writer")] == [[], [], []]
 
 
@@ -52,21 +52,21 @@ LOOKS: dict[str, Callable[[Tessera, str, str], Any]] = {
 }
 
 
-@pytest.mark.parametrize("look", LOOKS)
-def test_a_workspace_is_no_others_to_know(populated: Tessera, look: str) -> None:
+@pytest.mark.parametrize("query", LOOKS)
+def test_foreign_data_looks_like_missing_data(populated: Tessera, query: str) -> None:
     """Requests for another workspace's data get exactly the same errors as requests for missing data."""
     furnish(populated, "ws_b", "letters")
     topic = populated.workspace("ws_a").roles[0].topic_id
     for key in (populated.as_key(populated.issue_key(scopes=["store"]).key), agents_key(populated, "ws_b")):
-        said = []
+        errors = []
         for workspace, name in (("ws_a", topic), ("ws_none", "0.0.77")):
             try:
-                answer: Any = LOOKS[look](key, workspace, name)
+                answer: Any = LOOKS[query](key, workspace, name)
             except TesseraError as refusal:
                 answer = refusal.problem()
-            said.append(repr(answer).replace(workspace, "WORKSPACE"))
-        assert said[0] == said[1]
-        assert "'code'" in said[0] or "claims=[]" in said[0]
+            errors.append(repr(answer).replace(workspace, "WORKSPACE"))
+        assert errors[0] == errors[1]
+        assert "'code'" in errors[0] or "claims=[]" in errors[0]
 
 
 ASKS: dict[str, Callable[[Tessera], Any]] = {
@@ -84,13 +84,13 @@ ASKS: dict[str, Callable[[Tessera], Any]] = {
 
 
 @pytest.mark.parametrize("ask", ASKS)
-def test_an_agent_has_no_way_out(populated: Tessera, ask: str) -> None:
+def test_workspace_key_cannot_use_shared_storage(populated: Tessera, ask: str) -> None:
     """A workspace's key cannot use shared storage or read the event log."""
     with pytest.raises((Forbidden, ScopeDenied)):
         ASKS[ask](agents_key(populated))
 
 
-def test_the_log_is_for_admins(populated: Tessera) -> None:
+def test_workspace_events_are_for_admins(populated: Tessera) -> None:
     """Other keys cannot read a workspace's events, and the events omit the task's content."""
     with pytest.raises(ScopeDenied):
         populated.as_key(populated.issue_key(scopes=["store"]).key).events()
@@ -100,12 +100,12 @@ def test_the_log_is_for_admins(populated: Tessera) -> None:
     assert not any(word in repr(event) for event in mine for word in (WORDS, *SECRETS))
 
 
-def test_a_feed_learns_of_no_work(populated: Tessera) -> None:
+def test_shared_storage_gets_no_task_content(populated: Tessera) -> None:
     """A workspace writes nothing to shared storage except a tombstone without its brief or error."""
     plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
-    assert (plain.feeds(), sum(one.objects for one in plain.buckets())) == ([], 0)
+    assert (plain.feeds(), sum(bucket.objects for bucket in plain.buckets())) == ([], 0)
     assert plain.stores() == ["negative.knowledge"]
-    values = [one.value for one in plain.list_records("negative.knowledge").records]
-    assert sorted(one["task_id"] for one in values) == ["hidden", "open"]
-    (said,) = [json.dumps(one) for one in values if one["task_id"] == "hidden"]
-    assert not any(word in said for word in (*WORDS.split(), "ws_a", "agt_ann"))
+    values = [record.value for record in plain.list_records("negative.knowledge").records]
+    assert sorted(value["task_id"] for value in values) == ["hidden", "open"]
+    (tombstone,) = [json.dumps(value) for value in values if value["task_id"] == "hidden"]
+    assert not any(word in tombstone for word in (*WORDS.split(), "ws_a", "agt_ann"))

@@ -39,7 +39,7 @@ def engine(tmp_path: Path, world: World) -> Iterator[DirectEngine]:
     engine.close()
 
 
-def test_what_is_appended_is_read(engine: DirectEngine) -> None:
+def test_appended_messages_are_read_back(engine: DirectEngine) -> None:
     """Messages are read back in order with a valid hash chain, and each proof gives its message's
     position.
     """
@@ -60,7 +60,7 @@ def test_what_is_appended_is_read(engine: DirectEngine) -> None:
         assert proof.transaction_id == f"{account}@{row.consensus_timestamp}"
 
 
-def test_no_two_have_one_time(engine: DirectEngine, world: World) -> None:
+def test_consensus_times_are_unique(engine: DirectEngine, world: World) -> None:
     """Consensus times rise from message to message over all topics, also within one instant and when the wall
     clock steps back.
     """
@@ -92,7 +92,7 @@ def test_pages(engine: DirectEngine) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 1_025])
-def test_a_message_has_its_size(engine: DirectEngine, content: bytes) -> None:
+def test_empty_and_oversized_messages_are_rejected(engine: DirectEngine, content: bytes) -> None:
     """Empty and oversized messages are rejected, and nothing is written."""
     with pytest.raises(InvalidRequest):
         done(engine, LOG.append(TOPIC, content))
@@ -100,14 +100,14 @@ def test_a_message_has_its_size(engine: DirectEngine, content: bytes) -> None:
     assert done(engine, LOG.append(TOPIC, b"x" * 1_024)).sequence_number == 1
 
 
-def test_a_topic_has_its_form(engine: DirectEngine) -> None:
+def test_malformed_topic_id_is_rejected(engine: DirectEngine) -> None:
     """A malformed topic id is rejected with the field's name."""
     for name in ("", "topic", "0.0.x", "0.0.1\n"):
         with pytest.raises(InvalidRequest, match="topic_id"):
             done(engine, LOG.append(name, b"x"))
 
 
-def test_many_append_at_once(tmp_path: Path) -> None:
+def test_concurrent_appends_form_one_chain(tmp_path: Path) -> None:
     """Threads and event loops on one file append to one topic: one order, no gap, one chain."""
     path = str(tmp_path / "store.db")
     engine = DirectEngine(path, World().runtime())
@@ -147,7 +147,7 @@ async def no_body() -> bytes:
     ("point", "left"),
     [("append_message.read", 1), ("append_message.written", 1), ("commit.before", 1), ("commit.written", 2)],
 )
-def test_a_death_leaves_all_or_nothing(tmp_path: Path, point: str, left: int) -> None:
+def test_append_is_atomic_across_a_crash(tmp_path: Path, point: str, left: int) -> None:
     """A process that dies while it appends leaves the message whole or not at all; the next goes on from
     there.
     """
@@ -164,7 +164,7 @@ def test_a_death_leaves_all_or_nothing(tmp_path: Path, point: str, left: int) ->
     assert chained(again)
 
 
-def test_the_account_is_the_stores(tmp_path: Path, world: World) -> None:
+def test_each_store_has_a_stable_account(tmp_path: Path, world: World) -> None:
     """A store keeps its account when it is opened again, and another store has another."""
     accounts = []
     for name in ("a", "a", "b"):
@@ -178,11 +178,11 @@ def test_the_account_is_the_stores(tmp_path: Path, world: World) -> None:
 def plan_of(connection: apsw.Connection, name: str) -> list[str]:
     """Return a statement's query plan."""
     statement = catalogue.load()[name]
-    asked = connection.execute(f"explain query plan {statement.text}", (None,) * len(statement.params))
-    return [row[3] for row in asked]
+    cursor = connection.execute(f"explain query plan {statement.text}", (None,) * len(statement.params))
+    return [row[3] for row in cursor]
 
 
-def test_the_newest_place_is_sought(engine: DirectEngine, tmp_path: Path) -> None:
+def test_appends_and_reads_use_an_index(engine: DirectEngine, tmp_path: Path) -> None:
     """Neither appending nor reading walks a topic: each of their statements seeks in an index."""
     connection = apsw.Connection(str(tmp_path / "store.db"))
     for name in ("topic_head", "topic_messages", "move_topic", "add_topic_message"):
@@ -190,7 +190,7 @@ def test_the_newest_place_is_sought(engine: DirectEngine, tmp_path: Path) -> Non
         assert [line for line in plan if line.startswith("SCAN t") or "TEMP B-TREE" in line] == [], name
 
 
-def test_pending_proofs_are_few(engine: DirectEngine, tmp_path: Path) -> None:
+def test_pending_proofs_use_their_index(engine: DirectEngine, tmp_path: Path) -> None:
     """The search for pending proofs uses their index and scans no other claims."""
     connection = apsw.Connection(str(tmp_path / "store.db"))
     for name in ("topics_pending", "proofs_pending"):
@@ -198,7 +198,7 @@ def test_pending_proofs_are_few(engine: DirectEngine, tmp_path: Path) -> None:
         assert re.match(r"S(CAN|EARCH) claims USING (COVERING )?INDEX claims_pending", line), name
 
 
-def test_a_message_comes_with_its_contest(engine: DirectEngine) -> None:
+def test_enter_returns_the_whole_contest(engine: DirectEngine) -> None:
     """`enter` returns every message since the contest began, however many, with its own message last."""
     for number in range(ROWS_PER_APPEND_MAX):
         done(engine, LOG.append(TOPIC, b"%d" % number))
@@ -210,7 +210,7 @@ def test_a_message_comes_with_its_contest(engine: DirectEngine) -> None:
         assert (rows[-1].message, rows[-1].running_hash) == (b"mine", b64decode(proof.running_hash))
 
 
-def test_those_who_meet_are_put_in_order(tmp_path: Path) -> None:
+def test_batched_appends_stay_in_order(tmp_path: Path) -> None:
     """Batched appends to two topics keep each chain in order, with unique times and no later messages."""
 
     async def meet() -> list[Any]:
@@ -218,7 +218,9 @@ def test_those_who_meet_are_put_in_order(tmp_path: Path) -> None:
         try:
             await run_steps_async(LOG.append(TOPIC, b"first"), engine, OWNER, no_body)
             enters = [LOG.enter((TOPIC, "0.0.8")[n % 2], b"%d" % n, 0) for n in range(8)]
-            return await asyncio.gather(*(run_steps_async(one, engine, OWNER, no_body) for one in enters))
+            return await asyncio.gather(
+                *(run_steps_async(append, engine, OWNER, no_body) for append in enters)
+            )
         finally:
             engine.close()
 

@@ -29,7 +29,7 @@ def with_fields(**fields: Any) -> bytes:
     return msgspec.json.encode({**json.loads(message()), **fields})
 
 
-def test_a_claim_comes_back() -> None:
+def test_claim_round_trip() -> None:
     """What was encoded decodes to the same claim: its ids are commitments, its numbers are as given."""
     found = claim()
 
@@ -46,7 +46,7 @@ def test_a_claim_comes_back() -> None:
 
 
 @pytest.mark.parametrize("name", FORBIDDEN)
-def test_no_such_field(name: str) -> None:
+def test_task_content_fields_are_rejected(name: str) -> None:
     """A message with task content in any field can be neither decoded nor encoded."""
     assert decode(with_fields()) is not None
     assert decode(with_fields(**{name: "words"})) is None
@@ -58,7 +58,7 @@ def test_no_such_field(name: str) -> None:
 
 @pytest.mark.parametrize("field", TEXTS)
 @pytest.mark.parametrize("form", ["{}", "task_{}", "{}\n", " {}"])
-def test_no_words_in_an_allowed_field(field: str, form: str) -> None:
+def test_no_field_accepts_free_text(field: str, form: str) -> None:
     """No string field accepts free text."""
     text = form.format("the quarterly numbers of Acme")
     assert decode(with_fields(**{field: text})) is None
@@ -69,7 +69,7 @@ def test_no_words_in_an_allowed_field(field: str, form: str) -> None:
 
 
 @pytest.mark.parametrize("field", TEXTS)
-def test_a_value_has_one_form(field: str) -> None:
+def test_values_have_one_canonical_form(field: str) -> None:
     """A valid value becomes invalid with a newline, a space or uppercase letters."""
     right = json.loads(message())[field]
     for wrong in (right + "\n", f" {right}", right.swapcase(), "", None, 7, [right]):
@@ -77,13 +77,13 @@ def test_a_value_has_one_form(field: str) -> None:
 
 
 @pytest.mark.parametrize("field", ["version", "fencing_token", "lease_seconds"])
-def test_numbers_are_whole_and_positive(field: str) -> None:
+def test_numbers_are_positive_integers(field: str) -> None:
     """Numeric fields accept only numbers."""
     for wrong in (0, -1, 1.5, "1", True, None, INTEGER_MAX + 1):
         assert decode(with_fields(**{field: wrong})) is None
 
 
-def test_a_message_has_one_form() -> None:
+def test_messages_have_one_canonical_form() -> None:
     """Whitespace, reordering, escapes, repeated or missing fields and extra bytes make a message invalid."""
     right = message()
     fields = json.loads(right)
@@ -109,12 +109,12 @@ def test_a_message_has_one_form() -> None:
         right[:-1] + b" " * (TOPIC_MESSAGE_BYTES_MAX - len(right)) + b"}",
     ]
 
-    assert [one for one in wrong if decode(one) is not None] == []
+    assert [content for content in wrong if decode(content) is not None] == []
     for name in fields:
         assert decode(msgspec.json.encode({key: fields[key] for key in fields if key != name})) is None
 
 
-def test_the_longest_fits_one_chunk() -> None:
+def test_longest_message_fits_one_chunk() -> None:
     """Ids of the greatest length and the greatest numbers stay below 1,024 bytes."""
     longest = message(
         claim_id="clm_" + "f" * 40,
@@ -133,7 +133,7 @@ def test_the_longest_fits_one_chunk() -> None:
 
 @given(st.binary(max_size=1_100))
 @settings(max_examples=200, deadline=None)
-def test_noise_is_no_claim(noise: bytes) -> None:
+def test_arbitrary_bytes_decode_safely(noise: bytes) -> None:
     """Any bytes decode either to a claim that encodes to the same bytes, or to None."""
     found = decode(noise)
     assert found is None or encode(found) == noise
@@ -161,27 +161,27 @@ def test_no_id_is_in_the_message(ids: dict[str, str]) -> None:
 
 @given(st.text(max_size=40), st.text(max_size=40))
 @settings(max_examples=100, deadline=None)
-def test_workspaces_are_unlinkable(one: str, other: str) -> None:
+def test_workspaces_are_unlinkable(first: str, other: str) -> None:
     """The same ids in two workspaces have no commitment in common; in one workspace no two kinds of id, and
     no two ids of a kind, have either.
     """
-    ids = {name: one for name in IDS if name.endswith(("_id", "_key")) and name != "claim_id"}
+    ids = {name: first for name in IDS if name.endswith(("_id", "_key")) and name != "claim_id"}
     mine, theirs = (json.loads(message(secret, **ids)) for secret in (SECRET, SECRET[::-1]))
     commitments = [name for name, value in mine.items() if len(str(value)) == 64]
 
     assert len(commitments) == 6
     assert len({found[name] for found in (mine, theirs) for name in commitments}) == 12
     names = Commitments(SECRET)
-    assert (names.of("task", one) == names.of("task", other)) is (one == other)
+    assert (names.of("task", first) == names.of("task", other)) is (first == other)
 
 
-def test_a_secret_is_long() -> None:
+def test_short_secret_is_rejected() -> None:
     """A secret that could be guessed is refused."""
     with pytest.raises(ValueError, match="16 bytes"):
         Commitments(b"short")
 
 
-def test_a_topic_of_its_own() -> None:
+def test_each_role_has_its_own_topic() -> None:
     """Each role in each workspace has a distinct topic id that reveals nothing about the role."""
     roles = ["role_a", "role_b"]
     topics = {Commitments(secret).topic(role) for secret in (SECRET, SECRET[::-1]) for role in roles}

@@ -62,7 +62,7 @@ class Claims(RuleBasedStateMachine):
     @rule(agent=AGENTS, data=st.data())
     def asks_for_one(self, agent: str, data: Any) -> None:
         """Start a claim for a specific task."""
-        task = data.draw(st.sampled_from([one.task_id for one in self.store.tasks().tasks]))
+        task = data.draw(st.sampled_from([task.task_id for task in self.store.tasks().tasks]))
         self.calls.append(Steps(self.store, one_of(task, agent)))
 
     @precondition(lambda self: self.calls)
@@ -127,7 +127,7 @@ class Claims(RuleBasedStateMachine):
             self._note(call)
         self.world.pass_seconds(61)
         self.store.recover_claims()
-        assert not [one for one in claims(self.store) if one.state == "reserved"]
+        assert not [claim for claim in claims(self.store) if claim.state == "reserved"]
         assert_sound(self.store)
         self._opened.__exit__(None, None, None)
 
@@ -137,7 +137,7 @@ class Claims(RuleBasedStateMachine):
             assert self.leases.setdefault((won.task_id, won.fencing_token), won.claim_id) == won.claim_id
 
 
-def test_any_order() -> None:
+def test_no_interleaving_shares_a_lease() -> None:
     """No interleaving gives two agents the same lease."""
     from hypothesis.stateful import run_state_machine_as_test
 
@@ -145,7 +145,7 @@ def test_any_order() -> None:
 
 
 @pytest.mark.parametrize("rivals", [2, 5])
-def test_all_at_one_point(rivals: int) -> None:
+def test_one_of_several_reservations_wins(rivals: int) -> None:
     """Of several agents that reserved the same task, exactly one wins, in any order of settling."""
     with temporary_store(World()) as store:
         furnish(store)

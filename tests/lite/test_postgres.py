@@ -11,7 +11,7 @@ from tests.lite.workspace_helpers import ROLE, agents_key, claims, fresh, furnis
 TASKS, NODES, AGENTS = 24, 2, 3
 
 
-def test_the_same_answers(dsn: str) -> None:
+def test_postgres_matches_sqlite(dsn: str) -> None:
     """A claim is won, repeated, refused and hidden on PostgreSQL as on SQLite."""
     with tessera.open(dsn) as store:
         furnish(store)
@@ -31,10 +31,10 @@ def test_the_same_answers(dsn: str) -> None:
         part = agent.claim_next("drafts", "agt_bob", fresh())
         agent.submit(part.task_id, part.fencing_token, "done", "part")
         again = agent.claim_next("drafts", "agt_ann", fresh())
-        assert [one.output for one in again.children] == ["done"]
-        assert [one.state for one in claims(store)] == ["claimed"] * 3
+        assert [child.output for child in again.children] == ["done"]
+        assert [claim.state for claim in claims(store)] == ["claimed"] * 3
         assert store.recover_claims().void == 0
-        found = sorted((one.rows, one.claims, one.finding) for one in store.verify_topics().topics)
+        found = sorted((topic.rows, topic.claims, topic.finding) for topic in store.verify_topics().topics)
         assert found == [(0, 0, None), (3, 3, None)]
         assert len(store.topic_messages(ROLE, "ws_a").messages) == 3
 
@@ -43,13 +43,13 @@ def test_nodes_race(dsn: str) -> None:
     """Agents of two nodes race for the tasks of one queue: each task has one winner, and each node's claims
     are the log's.
     """
-    with tessera.open(dsn) as one, tessera.open(dsn) as two:
-        furnish(one, "ws_a", "drafts", *(f"agt_{n}" for n in range(NODES * AGENTS)))
+    with tessera.open(dsn) as first, tessera.open(dsn) as two:
+        furnish(first, "ws_a", "drafts", *(f"agt_{n}" for n in range(NODES * AGENTS)))
         for number in range(TASKS):
-            put(one, title=f"number {number}")
+            put(first, title=f"number {number}")
 
         def drain(n: int) -> list[str]:
-            store, found = (one, two)[n % NODES], []
+            store, found = (first, two)[n % NODES], []
             while not (
                 isinstance(answer := store.claim_next("drafts", f"agt_{n}", fresh()), NoTasks)
                 and answer.retry_after_seconds > 1
@@ -60,7 +60,7 @@ def test_nodes_race(dsn: str) -> None:
         with ThreadPoolExecutor(NODES * AGENTS) as pool:
             won = [task_id for some in pool.map(drain, range(NODES * AGENTS)) for task_id in some]
         assert len(won) == len(set(won)) == TASKS
-        states = [claim.state for claim in claims(one)]
+        states = [claim.state for claim in claims(first)]
         assert states.count("claimed") == TASKS
         assert "reserved" not in states
-        assert one.counts(recount=True).agree
+        assert first.counts(recount=True).agree

@@ -41,7 +41,7 @@ def recovered(store: Tessera) -> tuple[int, int, int]:
     return found.claimed, found.missed, found.void
 
 
-def test_left_before_its_message(store: Tessera, world: World) -> None:
+def test_claim_interrupted_before_its_message_is_voided(store: Tessera, world: World) -> None:
     """A claim whose message never arrived is voided, and the task can be claimed under a new token."""
     furnish(store)
     task_id = put(store)
@@ -59,7 +59,7 @@ def test_left_before_its_message(store: Tessera, world: World) -> None:
     assert_sound(store)
 
 
-def test_left_before_its_settle(store: Tessera, world: World) -> None:
+def test_interrupted_winner_gets_its_lease(store: Tessera, world: World) -> None:
     """Recovery gives a winning claim its lease, which the agent retrieves with the same idempotency key."""
     furnish(store)
     task_id = put(store)
@@ -75,7 +75,7 @@ def test_left_before_its_settle(store: Tessera, world: World) -> None:
     assert_sound(store)
 
 
-def test_left_by_a_loser(store: Tessera, world: World) -> None:
+def test_interrupted_loser_is_missed(store: Tessera, world: World) -> None:
     """A claim whose message came second is missed, and takes nothing from the winner."""
     furnish(store)
     task_id = put(store)
@@ -89,7 +89,7 @@ def test_left_by_a_loser(store: Tessera, world: World) -> None:
     assert_sound(store)
 
 
-def test_a_rival_of_a_winner_that_was_left(store: Tessera, world: World) -> None:
+def test_rival_waits_for_an_interrupted_winner(store: Tessera, world: World) -> None:
     """While an interrupted winner is unsettled, no agent gets the task. A rival can win it after the
     lease.
     """
@@ -105,7 +105,7 @@ def test_a_rival_of_a_winner_that_was_left(store: Tessera, world: World) -> None
     assert_sound(store)
 
 
-def test_a_slow_process_after_the_recovery(store: Tessera, world: World) -> None:
+def test_message_after_recovery_never_wins(store: Tessera, world: World) -> None:
     """A message sent after its claim was voided never wins."""
     furnish(store)
     task_id = put(store)
@@ -114,13 +114,13 @@ def test_a_slow_process_after_the_recovery(store: Tessera, world: World) -> None
     store.recover_claims()
     assert slow.finish() == NoTasks("agt_ann", "drafts", 1)
     assert won(store, agent="agt_bob").task_id == task_id
-    assert [one.state for one in claims(store)] == ["void", "claimed"]
-    assert [one.fencing_token for one in messages(store)] == [1, 2]
+    assert [claim.state for claim in claims(store)] == ["void", "claimed"]
+    assert [message.fencing_token for message in messages(store)] == [1, 2]
     assert store.task(task_id).worker == "agt_bob"
     assert_sound(store)
 
 
-def test_a_slow_process_whose_claim_was_finished(store: Tessera, world: World) -> None:
+def test_slow_process_gets_its_recovered_win(store: Tessera, world: World) -> None:
     """A process that resumes after recovery settled its claim gets that same win."""
     furnish(store)
     put(store), put(store)
@@ -146,7 +146,7 @@ def _pause(store: Tessera) -> None:
 
 
 @pytest.mark.parametrize("happens", [_revoke, _deactivate, _pause])
-def test_what_happens_between_log_and_settle(
+def test_disabled_winner_gets_no_lease(
     store: Tessera, world: World, happens: Callable[[Tessera], None]
 ) -> None:
     """A winner whose key, agent or queue was disabled gets no lease, and a new contest opens."""
@@ -171,18 +171,18 @@ def test_what_happens_between_log_and_settle(
 
 
 @pytest.mark.parametrize("point", ["append_message", "settle_claim"])
-def test_a_task_that_is_gone_by_then(store: Tessera, point: str) -> None:
+def test_cancelled_task_is_skipped(store: Tessera, point: str) -> None:
     """If a task is cancelled between reserve and settle, the call continues with the next task."""
     furnish(store)
     first, second = put(store, priority=1), put(store)
     ann = Steps(store, next_of()).until(point)
     store.cancel(first, "no more")
     assert ann.finish().task_id == second
-    assert [one.state for one in claims(store)] == ["void", "claimed"]
+    assert [claim.state for claim in claims(store)] == ["void", "claimed"]
     assert_sound(store)
 
 
-def test_a_lapse_opens_another_contest(store: Tessera, world: World) -> None:
+def test_lease_expiry_opens_a_new_contest(store: Tessera, world: World) -> None:
     """After a lease expires, the next claim is decided under a new token and ignores old messages."""
     furnish(store)
     task_id = put(store)
@@ -190,8 +190,8 @@ def test_a_lapse_opens_another_contest(store: Tessera, world: World) -> None:
     world.pass_seconds(10)
     second = won(store, agent="agt_bob")
     assert (second.task_id, second.fencing_token) == (task_id, 2)
-    one, two = messages(store)
-    assert (one.task, one.fencing_token, two.fencing_token) == (two.task, 1, 2)
+    earlier, later = messages(store)
+    assert (earlier.task, earlier.fencing_token, later.fencing_token) == (later.task, 1, 2)
     assert store.claims().claims[0].claim_id == first.claim_id
     assert_sound(store)
 
@@ -213,7 +213,7 @@ def test_foreign_and_repeated_messages(store: Tessera, world: World) -> None:
     assert_sound(store)
 
 
-def test_a_role_that_trusts_others_alone(store: Tessera) -> None:
+def test_role_that_excludes_the_payer_fails_the_claim(store: Tessera) -> None:
     """If the role's accounts exclude the store's payer, the claim fails without sending a message."""
     furnish(store, accounts=["0.0.7"])
     task_id = put(store)
@@ -227,7 +227,7 @@ def test_a_role_that_trusts_others_alone(store: Tessera) -> None:
     assert_sound(store)
 
 
-def test_a_damaged_brief(store: Tessera, world: World) -> None:
+def test_damaged_brief_is_dead_lettered(store: Tessera, world: World) -> None:
     """A task with a damaged brief is dead-lettered, and the claim continues with the next task."""
     furnish(store)
     first, second = put(store, priority=1), put(store)
@@ -244,7 +244,7 @@ def _reserved(store: Tessera) -> Iterator[str]:
         yield from [text for (text,) in file.execute("select message from claims where state = 0")]
 
 
-def test_a_log_that_cannot_be_read_now_has_the_message(store: Tessera) -> None:
+def test_claim_survives_a_transient_read_failure(store: Tessera) -> None:
     """A claim in a long contest still wins if reading the contest's messages fails at first."""
     furnish(store)
     put(store)

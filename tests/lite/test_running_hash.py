@@ -33,7 +33,7 @@ def test_rows_of_real_networks(row: TopicMessage) -> None:
 
 @given(place=st.integers(0, 5), bit=st.integers(0, 7), more=st.integers(1, 1 << 40))
 @settings(max_examples=60, deadline=None)
-def test_everything_counts(place: int, bit: int, more: int) -> None:
+def test_every_input_changes_the_hash(place: int, bit: int, more: int) -> None:
     """Another previous hash, payer, topic, time, number or message gives another hash."""
     (row,) = rows([b"message"])
     fields = [GENESIS, entity(PAYER), entity(TOPIC), nanoseconds(row.consensus_timestamp), 1, b"message"]
@@ -54,7 +54,7 @@ def test_everything_counts(place: int, bit: int, more: int) -> None:
 @pytest.mark.parametrize(
     "name", ["", "1", "0.0", "0.0.1.2", "0.0.01", "0.0.-1", "0.0.1 ", "0.0.¹", "0.0.x", f"0.0.{1 << 63}"]
 )
-def test_what_is_no_entity(name: str) -> None:
+def test_invalid_entity_ids_are_rejected(name: str) -> None:
     """An entity id has exactly one valid spelling."""
     with pytest.raises(ValueError, match="entity"):
         entity(name)
@@ -63,13 +63,13 @@ def test_what_is_no_entity(name: str) -> None:
 @pytest.mark.parametrize(
     "stamp", ["", "1", "1.5", "1.12345678", "1.1234567890", "-1.000000000", "1.00000000x", "\u0661.123456789"]
 )
-def test_what_is_no_consensus_time(stamp: str) -> None:
+def test_invalid_consensus_times_are_rejected(stamp: str) -> None:
     """A consensus time has exactly nine digits after the dot; none is filled up or cut off."""
     with pytest.raises(ValueError, match="consensus time"):
         nanoseconds(stamp)
 
 
 @given(st.integers(0, 1 << 62))
-def test_a_time_comes_back(consensus_ns: int) -> None:
+def test_consensus_time_round_trip(consensus_ns: int) -> None:
     """Consensus times keep nanosecond precision, which a float would lose."""
     assert nanoseconds(timestamp(consensus_ns)) == consensus_ns

@@ -65,7 +65,7 @@ def said(verifier: str, folder: Path, topic: Rows, *more: str) -> tuple[int, str
 
 def claims_of(topic: Rows) -> list[dict[str, Any]]:
     """Build the stored claims that match a topic's rows."""
-    won = {one.claim.claim_id for one in winners(topic, {PAYER}).values()}
+    won = {winner.claim.claim_id for winner in winners(topic, {PAYER}).values()}
     claims = []
     for row in topic:
         claim = decode(row.message)
@@ -94,7 +94,7 @@ def claims_of(topic: Rows) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("verifier", COMMANDS)
-def test_they_find_the_winners(verifier: str, tmp_path: Path) -> None:
+def test_verifiers_find_the_winners(verifier: str, tmp_path: Path) -> None:
     """Each verifier finds the same winners as Tessera in a topic with many invalid messages."""
     code, text = said(verifier, tmp_path, LONG, "--payer", PAYER)
     won = winners(LONG, {PAYER}).values()
@@ -104,9 +104,9 @@ def test_they_find_the_winners(verifier: str, tmp_path: Path) -> None:
         f"{len(LONG)} rows, hash chain intact",
         f"last running hash {b64encode(LONG[-1].running_hash).decode()}",
         *(
-            f"row {one.sequence_number}: {one.claim.claim_id} won task {one.claim.task} under token "
-            f"{one.claim.fencing_token}"
-            for one in sorted(won, key=lambda one: one.sequence_number)
+            f"row {winner.sequence_number}: {winner.claim.claim_id} won task {winner.claim.task} under token "
+            f"{winner.claim.fencing_token}"
+            for winner in sorted(won, key=lambda winner: winner.sequence_number)
         ),
         f"{len(won)} contests, 0 claims compared, ids not checked",
     ]
@@ -115,7 +115,7 @@ def test_they_find_the_winners(verifier: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("verifier", COMMANDS)
-def test_rows_are_read_as_windows_saves_them(verifier: str, encoding: str, tmp_path: Path) -> None:
+def test_rows_may_use_windows_encodings(verifier: str, encoding: str, tmp_path: Path) -> None:
     """A topic that went through PowerShell's `>` is the same topic."""
     path = tmp_path / "rows.jsonl"
     path.write_text("\r\n".join(msgspec.json.encode(row).decode() for row in LONG), encoding, newline="")
@@ -155,7 +155,9 @@ FLIPPED = bytes([LONG[4].message[0] ^ 1]) + LONG[4].message[1:]
     ],
     ids=["bit", "hash", "missing", "swapped", "payer", "time", "topic", "first"],
 )
-def test_they_name_the_row(verifier: str, change: Callable[[Rows], Rows], row: int, tmp_path: Path) -> None:
+def test_verifiers_report_the_broken_row(
+    verifier: str, change: Callable[[Rows], Rows], row: int, tmp_path: Path
+) -> None:
     """Each names the row at which a topic breaks, as the product does, and ends with 1."""
     topic = change(LONG)
     code, text = said(verifier, tmp_path, topic)
@@ -221,7 +223,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("verifier", COMMANDS)
-def test_late_claims_are_no_finding(verifier: str, tmp_path: Path) -> None:
+def test_late_message_is_valid_unless_it_won(verifier: str, tmp_path: Path) -> None:
     """A late message is valid for a missed or void claim, but a failure for a won claim."""
     topic = rows([message(task_id="t_2"), message(task_id="t_2", claim_id="clm_00000002")])
     listed = claims_of(topic)
@@ -239,7 +241,7 @@ def test_late_claims_are_no_finding(verifier: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("verifier", COMMANDS)
-def test_a_kept_hash_must_be_there(verifier: str, tmp_path: Path) -> None:
+def test_saved_hash_detects_truncation(verifier: str, tmp_path: Path) -> None:
     """Each verifier prints the last running hash, finds a saved hash later, and detects truncation."""
     text = said(verifier, tmp_path, LONG[:9])[1].splitlines()[1]
     kept = text.removeprefix("last running hash ")
@@ -280,16 +282,16 @@ def test_a_kept_hash_must_be_there(verifier: str, tmp_path: Path) -> None:
         (["rows", "--nothing"], "usage:"),
     ],
 )
-def test_what_is_no_topic_is_no_finding(verifier: str, files: list[str], why: str, tmp_path: Path) -> None:
+def test_unusable_input_is_a_usage_error(verifier: str, files: list[str], why: str, tmp_path: Path) -> None:
     """Unusable input or wrong usage exits 2 with a one-line error, and is not reported as a failure."""
     (tmp_path / "rows").write_bytes(msgspec.json.encode(LONG[:1]).strip(b"[]"))
     (tmp_path / "claims").write_text('{"claims": [{"claim_id": "clm_00000001"}]}')
     (tmp_path / "no claims").write_text('{"claims": []}')
     (tmp_path / "nothing").write_text("")
     (tmp_path / "secret").write_text(SECRET.hex())
-    (one,) = claims_of(rows([message(task_id="t_2")]))
-    (tmp_path / "one claim").write_text(json.dumps(one))
-    (tmp_path / "far claim").write_text(json.dumps({**one, "topic_id": "0.0.1"}))
+    (claim,) = claims_of(rows([message(task_id="t_2")]))
+    (tmp_path / "one claim").write_text(json.dumps(claim))
+    (tmp_path / "far claim").write_text(json.dumps({**claim, "topic_id": "0.0.1"}))
     (tmp_path / "words").write_text("words\n")
     (tmp_path / "bytes").write_bytes(b"\xff\xfd")
     (tmp_path / "list").write_text("[1]")

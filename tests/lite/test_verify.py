@@ -36,14 +36,14 @@ def populated(store: Tessera, world: World) -> Tessera:
 def verdict(store: Tessera, workspace_id: str = "ws_a") -> TopicVerified:
     """Return the verification result for a workspace's topic."""
     verified = store.verify_topics()
-    assert verified.ok is all(one.finding is None for one in verified.topics)
-    (found,) = [one for one in verified.topics if one.workspace_id == workspace_id]
+    assert verified.ok is all(topic.finding is None for topic in verified.topics)
+    (found,) = [topic for topic in verified.topics if topic.workspace_id == workspace_id]
     return found
 
 
 def spoil(store: Tessera, *statements: str) -> None:
     """Modify the database directly, in the first workspace's topic."""
-    topic = next(one.topic_id for one in store.workspace("ws_a").roles)
+    topic = next(role.topic_id for role in store.workspace("ws_a").roles)
     with closing(file_of(store)) as file:
         file.execute("begin")
         for statement in statements:
@@ -53,7 +53,7 @@ def spoil(store: Tessera, *statements: str) -> None:
         file.execute("commit")
 
 
-def test_a_sound_store(populated: Tessera) -> None:
+def test_untouched_store_verifies(populated: Tessera) -> None:
     """Untouched topics are valid, whether all are verified or only one."""
     found = verdict(populated)
     states = [claim.state for claim in claims(populated) if claim.workspace_id == "ws_a"]
@@ -62,21 +62,21 @@ def test_a_sound_store(populated: Tessera) -> None:
     assert (found.rows, found.contests, found.claims, found.unseen) == (6, 5, 6, 0)
     assert sorted(states) == ["claimed"] * 5 + ["missed"]
     assert verdict(populated, "ws_b").rows == 1
-    assert [one.topic_id for one in populated.verify_topics(found.topic_id).topics] == [found.topic_id]
+    assert [topic.topic_id for topic in populated.verify_topics(found.topic_id).topics] == [found.topic_id]
     with pytest.raises(NotFound):
         populated.verify_topics("0.0.1")
 
 
-def test_whoever_listens_hears_how_far_it_is(populated: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_is_reported(populated: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
     """Progress is reported after each page, out of the rows that the claims refer to."""
     monkeypatch.setattr("tessera.lite.verify_topics.PAGE_MAX", 3)
     heard: list[tuple[str, int, int]] = []
     topics = populated.verify_topics(tell=lambda *news: heard.append(news)).topics
 
-    for one in topics:
-        told = [(done, of) for what, done, of in heard if one.topic_id in what]
-        assert told == [(done, one.rows) for done in (*range(3, one.rows, 3), one.rows)]
-    assert max(one.rows for one in topics) > 3
+    for topic in topics:
+        progress = [(done, of) for what, done, of in heard if topic.topic_id in what]
+        assert progress == [(done, topic.rows) for done in (*range(3, topic.rows, 3), topic.rows)]
+    assert max(topic.rows for topic in topics) > 3
 
 
 FLIPPED = "message = cast(replace(message, '_v1', '_v0') as blob)"
@@ -84,7 +84,7 @@ ROW = "update topic_messages set {} where topic = $topic and sequence_number = {
 
 
 @pytest.mark.parametrize(
-    ("changes", "says"),
+    ("changes", "expected"),
     [
         ((ROW.format(FLIPPED, 2),), "row 2 has a running hash that does not match"),
         ((ROW.format("running_hash = zeroblob(48)", 3),), "row 3 has a running hash that does not match"),
@@ -102,11 +102,11 @@ ROW = "update topic_messages set {} where topic = $topic and sequence_number = {
     ],
     ids=["bit", "hash", "payer", "time", "order", "missing", "last", "swapped"],
 )  # fmt: skip
-def test_a_changed_log_is_named(populated: Tessera, changes: tuple[str, ...], says: str) -> None:
+def test_changed_log_row_is_reported(populated: Tessera, changes: tuple[str, ...], expected: str) -> None:
     """A flipped bit, a row that is gone and two that are swapped: the first wrong row is named."""
     spoil(populated, *changes)
 
-    assert says in (verdict(populated).finding or "")
+    assert expected in (verdict(populated).finding or "")
     assert verdict(populated, "ws_b").finding is None
 
 
@@ -115,7 +115,7 @@ CLAIM = "update claims set {} where sequence_number = {} and workspace_id = 'ws_
 
 
 @pytest.mark.parametrize(
-    ("change", "says"),
+    ("change", "expected"),
     [
         (CLAIM.format("agent_id = 'agt_bob'", 1), "its agent differs from row 1"),
         (CLAIM.format("fencing_token = 9", 2), "its fencing_token differs from row 2"),
@@ -133,12 +133,12 @@ CLAIM = "update claims set {} where sequence_number = {} and workspace_id = 'ws_
         ("update workspaces set secret = printf('%064d', 0)", "its workspace differs from row 1"),
     ],
 )  # fmt: skip
-def test_a_changed_claim_is_named(populated: Tessera, change: str, says: str) -> None:
+def test_changed_claim_is_reported(populated: Tessera, change: str, expected: str) -> None:
     """A change to a stored claim's state, ids or proof is reported with the claim's id."""
     spoil(populated, change)
     finding = verdict(populated).finding or ""
 
-    assert says in finding
+    assert expected in finding
     assert finding.startswith("claim")
 
 
@@ -147,7 +147,7 @@ GONE = "claims where topic_id = (select topic_id from topics where topic = $topi
 
 
 @pytest.mark.parametrize(
-    ("changes", "says"),
+    ("changes", "expected"),
     [
         ((f"delete from {GONE} and sequence_number = 6", f"delete from {LAST}"), "row 6 is missing"),
         ((f"delete from {GONE}", "delete from topic_messages where topic = $topic"), "row 1 is missing"),
@@ -162,17 +162,17 @@ GONE = "claims where topic_id = (select topic_id from topics where topic = $topi
     ],
     ids=["last", "all", "head", "hash"],
 )
-def test_a_topic_ends_where_the_log_left_it(populated: Tessera, changes: tuple[str, ...], says: str) -> None:
+def test_truncated_topic_is_detected(populated: Tessera, changes: tuple[str, ...], expected: str) -> None:
     """Rows deleted from a topic's end are detected by its head, also by the store's own `verify`."""
     assert populated.verify().ok
     spoil(populated, *changes)
 
-    assert says in (verdict(populated).finding or "")
-    (found,) = [one for one in populated.verify().findings if one.check == "topics"]
+    assert expected in (verdict(populated).finding or "")
+    (found,) = [finding for finding in populated.verify().findings if finding.check == "topics"]
     assert verdict(populated).topic_id in found.thing
 
 
-def test_a_network_is_not_looked_for_in_the_store(
+def test_network_topic_is_unread_with_the_local_log(
     populated: Tessera, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With the local log, a network topic is unread rather than broken. Local topics are always readable."""
@@ -188,15 +188,15 @@ def test_a_network_is_not_looked_for_in_the_store(
     with pytest.raises(Unavailable, match="TESSERA_LITE_LOG"):
         won(populated, agent="agt_far")
     verified = populated.verify_topics()
-    (far,) = [one for one in verified.topics if one.topic_id == "0.0.77"]
+    (far,) = [topic for topic in verified.topics if topic.topic_id == "0.0.77"]
 
     assert not verified.ok
     assert far.finding is None
     assert "TESSERA_LITE_LOG=hedera" in (far.unread or "")
-    assert [one.finding or one.unread for one in verified.topics if one is not far] == [None, None]
+    assert [topic.finding or topic.unread for topic in verified.topics if topic is not far] == [None, None]
 
 
-def test_a_claim_under_way_is_no_finding(populated: Tessera) -> None:
+def test_unsettled_claim_is_not_a_finding(populated: Tessera) -> None:
     """An unsettled claim whose message is in the log is not a finding."""
     put(populated)
     Steps(populated, next_of("agt_bob")).until("settle_claim").die()
@@ -205,7 +205,7 @@ def test_a_claim_under_way_is_no_finding(populated: Tessera) -> None:
     assert (found.finding, found.rows, found.claims) == (None, 7, 6)
 
 
-def test_who_may_verify(populated: Tessera) -> None:
+def test_only_the_owner_may_verify(populated: Tessera) -> None:
     """Verifying is for the store's owner: it reads every workspace's secret."""
     for key in (populated.as_key(populated.issue_key(scopes=["admin"]).key), agents_key(populated)):
         with pytest.raises(ScopeDenied):
@@ -214,7 +214,7 @@ def test_who_may_verify(populated: Tessera) -> None:
         populated.verify_topics(mirror="no url")
 
 
-def test_more_than_a_page(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_multiple_pages_are_read(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
     """A topic of many pages is followed to its end."""
     monkeypatch.setattr("tessera.lite.verify_topics.PAGE_MAX", 3)
     furnish(store)

@@ -36,7 +36,7 @@ def test_the_first_wins() -> None:
     assert winner_of(rows([by(2), by(1)])) == "clm_00000002"
 
 
-def test_a_lapse_opens_another_contest() -> None:
+def test_lease_expiry_opens_a_new_contest() -> None:
     """An old message cannot win the contest for a later token, even if it is repeated or late."""
     topic = rows([by(1), by(1), by(2, token=2), by(1)])
 
@@ -79,7 +79,7 @@ def test_a_late_message_never_wins() -> None:
 
 @given(st.permutations(range(8)), st.lists(st.integers(0, 7), max_size=8))
 @settings(max_examples=60, deadline=None)
-def test_whatever_order_rows_are_read_in(order: list[int], again: list[int]) -> None:
+def test_row_order_does_not_change_the_winners(order: list[int], again: list[int]) -> None:
     """Reordered or duplicated rows produce the same winners."""
     topic = rows(
         [by(4), b"noise", by(1, token=2), by(2), by(3, token=2), message(task_id="t_2"), by(2), by(1)]
@@ -90,7 +90,7 @@ def test_whatever_order_rows_are_read_in(order: list[int], again: list[int]) -> 
     assert sorted(won.sequence_number for won in winners(topic, TRUSTED).values()) == [1, 3, 6]
 
 
-def test_the_rows_are_those_of_one_second_each() -> None:
+def test_sample_rows_are_one_second_apart() -> None:
     """The sample rows are one second apart and created at noon, as these tests assume."""
     first, second = rows([by(1), by(2)])
 
@@ -113,11 +113,11 @@ INTRUDERS = [
 @settings(max_examples=60, deadline=None)
 def test_no_intruder_wins(before: list[Any], after: list[Any], chance: Any) -> None:
     """The first valid claim wins despite invalid or repeated messages and any order of reading."""
-    told = [(content, payer) for content, payer in before if content != by(1)]
-    told += [(by(1), PAYER), (by(2), PAYER), *after]
+    entries = [(content, payer) for content, payer in before if content != by(1)]
+    entries += [(by(1), PAYER), (by(2), PAYER), *after]
     topic = [
         changed(row, payer_account_id=payer)
-        for row, (_, payer) in zip(rows([c for c, _ in told]), told, strict=True)
+        for row, (_, payer) in zip(rows([c for c, _ in entries]), entries, strict=True)
     ]
     read = [*topic, *chance.choices(topic, k=3)]
     chance.shuffle(read)

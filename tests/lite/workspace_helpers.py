@@ -78,7 +78,7 @@ def messages(store: Tessera) -> list[LiteClaim]:
         rows = file.execute("select message from topic_messages order by consensus_ns").fetchall()
     found = [decode(bytes(message)) for (message,) in rows]
     assert None not in found
-    return [one for one in found if one is not None]
+    return [item for item in found if item is not None]
 
 
 def log_rows(store: Tessera, topic_id: str) -> list[TopicMessage]:
@@ -180,13 +180,13 @@ def assert_sound(store: Tessera) -> None:
     assert store.verify().ok
     assert store.verify_topics().ok
     known = list(claims(store))
-    contests = [(one.task_id, one.fencing_token) for one in known if one.state == "claimed"]
+    contests = [(claim.task_id, claim.fencing_token) for claim in known if claim.state == "claimed"]
     assert len(set(contests)) == len(contests)
-    names = {one.claim_id: one.state for one in known}
-    for topic_id in {one.topic_id for one in known}:
+    names = {claim.claim_id: claim.state for claim in known}
+    for topic_id in {claim.topic_id for claim in known}:
         rows = log_rows(store, topic_id)
         payers = {row.payer_account_id for row in rows}
         decided = {found.claim.claim_id for found in winners(rows, payers).values()}
-        ours = {one.claim_id for one in known if one.topic_id == topic_id and one.state == "claimed"}
+        ours = {claim.claim_id for claim in known if claim.topic_id == topic_id and claim.state == "claimed"}
         assert ours <= decided
         assert not {name for name in decided if names[name] == "missed"}

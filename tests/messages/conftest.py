@@ -15,7 +15,7 @@ from tests.messages.ground import ALICE, BOB, CAROL, Sent
 
 @pytest.fixture(autouse=True)
 def _own_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing of the user's environment reaches a test."""
+    """Remove the user's Tessera settings from the environment."""
     for name in (
         "TESSERA_CATALOG",
         "TESSERA_AGENT",
@@ -28,13 +28,13 @@ def _own_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def catalog(tmp_path: Path) -> Path:
-    """Where the catalog is."""
+    """Return the catalog's path."""
     return tmp_path / "catalog"
 
 
 @pytest.fixture
 def mail(catalog: Path, world: World) -> Iterator[Mail]:
-    """The catalog, open, with Alice, Bob and Carol on host h."""
+    """Open a catalog with Alice, Bob and Carol on host `h`."""
     with messages.open(catalog, runtime=world.runtime()) as mail:
         for address in (ALICE, BOB, CAROL):
             mail.add_agent(address)
@@ -43,11 +43,11 @@ def mail(catalog: Path, world: World) -> Iterator[Mail]:
 
 @pytest.fixture
 def alice(mail: Mail, catalog: Path) -> Sent:
-    """Alice's ledger, by hand."""
+    """Provide direct access to Alice's files."""
     return Sent(catalog, ALICE)
 
 
 @pytest.fixture
 def bob(mail: Mail, catalog: Path) -> Sent:
-    """Bob's folders, by hand."""
+    """Provide direct access to Bob's files."""
     return Sent(catalog, BOB)

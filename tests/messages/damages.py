@@ -1,7 +1,7 @@
-"""How a ledger can be damaged, and the words of the refusal that this must give.
+"""Ways to damage a ledger, each paired with the error that it must cause.
 
-Every document here is written in the format's own order of keys and under its own true digest, unless the
-digest is what is wrong: a refusal for another reason would prove nothing.
+Documents keep their canonical key order and a correct digest, unless the digest is the damage. Otherwise the
+ledger could be rejected for the wrong reason.
 """
 
 from __future__ import annotations
@@ -17,33 +17,33 @@ Damage = Callable[[Sent], object]
 OTHER = "1800000009999-zzzzzz.md"
 
 
-def row(sent: Sent, place: int = 1) -> Path:
-    return sent.folder("messages") / sent.names("messages")[place]
+def row(sent: Sent, position: int = 1) -> Path:
+    return sent.folder("messages") / sent.names("messages")[position]
 
 
-def node(sent: Sent, place: int = 1) -> Path:
-    """The file of a node: 0 is the newest."""
-    return sent.folder("commits") / f"{sent.chain()[place][0]}.json"
+def node(sent: Sent, position: int = 1) -> Path:
+    """Return the path of a commit node, where 0 is the newest."""
+    return sent.folder("commits") / f"{sent.chain()[position][0]}.json"
 
 
-def relinked(sent: Sent, place: int, **changes: object) -> None:
-    """Change one node, and write it and all newer ones anew under their true digests, up to the head."""
+def relink(sent: Sent, position: int, **changes: object) -> None:
+    """Change one node, then rewrite it, all newer nodes and the head with correct digests."""
     chain = sent.chain()
-    for name, _ in chain[: place + 1]:
+    for name, _ in chain[: position + 1]:
         (sent.folder("commits") / f"{name}.json").unlink()
-    tip = sent.put_node({**chain[place][1], **changes})
-    for _, newer in reversed(chain[:place]):
+    tip = sent.put_node({**chain[position][1], **changes})
+    for _, newer in reversed(chain[:position]):
         tip = sent.put_node({**newer, "previous": tip})
     sent.put_head(tip=tip)
 
 
 def same_row(sent: Sent) -> dict[str, object]:
-    """What the newest node says of its row."""
+    """Return the newest node's reference to its row."""
     return {key: sent.chain()[0][1][key] for key in ("filename", "rowDigest")}
 
 
-def instead(path: Path, make: Callable[[Path], object]) -> None:
-    """Put something else in a file's place."""
+def replace_file(path: Path, make: Callable[[Path], object]) -> None:
+    """Delete a file and create something else at its path."""
     path.unlink()
     make(path)
 
@@ -57,13 +57,13 @@ def receipt(sent: Sent) -> Path:
 
 
 def foreign_receipt(sent: Sent, **changes: object) -> None:
-    """A receipt of another key, whole and under its true name."""
+    """Write a valid receipt for an idempotency key that no row uses."""
     value = {**load(receipt(sent)), "key": "other", **changes}
     sent.put(f"keys/{sha(canonical([value['to'], value['key']]))}.json", value)
 
 
 def repeated_key(sent: Sent) -> None:
-    """A row more under a key that another row has already, tied in by a whole node."""
+    """Commit an extra row that reuses another row's idempotency key."""
     record = {**load(row(sent, 1)), "filename": OTHER, "ts": 1800000009999}
     sent.put(f"messages/{OTHER}.json", record)
     head = sent.head()
@@ -77,16 +77,16 @@ def repeated_key(sent: Sent) -> None:
     sent.put_head(count=head["count"] + 1, tip=sent.put_node(node))
 
 
-def pend(sent: Sent, place: int, active: bool = False, **changes: object) -> None:
-    """A pending record made of a row, under its true digest, with its pointer or without."""
-    record = {**load(row(sent, place)), **changes}
+def add_pending(sent: Sent, position: int, active: bool = False, **changes: object) -> None:
+    """Write a pending record copied from a row, optionally with its active marker."""
+    record = {**load(row(sent, position)), **changes}
     sent.put_pending(record)
     if active:
         sent.put_active(record)
 
 
 def in_flight(sent: Sent, *, upto: str) -> dict[str, object]:
-    """A fourth message, as a sender would leave it after a step; its node."""
+    """Write a fourth message as a sender would leave it after step `upto`, and return its node."""
     record = {**load(row(sent, 2)), "filename": OTHER, "ts": 1800000009999, "body": "four\n"}
     sent.put_pending(record)
     sent.put_active(record)
@@ -118,9 +118,12 @@ HEADS: dict[str, tuple[Damage, str]] = {
     "with one too few": (lambda s: s.put_head(count=2), "sent commit ordinal mismatch"),
     "corrupt": (lambda s: s.index.write_bytes(b"{"), "reading sent head"),
     "empty": (lambda s: s.index.write_bytes(b""), "reading sent head"),
-    "a directory": (lambda s: instead(s.index, Path.mkdir), "index.json is not a regular file"),
-    "a pipe": (lambda s: instead(s.index, os.mkfifo), "index.json is not a regular file"),
-    "a link": (lambda s: instead(s.index, lambda p: p.symlink_to("x")), "unreadable: index.json Too many"),
+    "a directory": (lambda s: replace_file(s.index, Path.mkdir), "index.json is not a regular file"),
+    "a pipe": (lambda s: replace_file(s.index, os.mkfifo), "index.json is not a regular file"),
+    "a link": (
+        lambda s: replace_file(s.index, lambda p: p.symlink_to("x")),
+        "unreadable: index.json Too many",
+    ),
 }
 ROWS: dict[str, tuple[Damage, str]] = {
     "missing": (lambda s: row(s).unlink(), "missing committed sent record 1800000001000"),
@@ -134,10 +137,10 @@ ROWS: dict[str, tuple[Damage, str]] = {
     "of another version": (lambda s: edited(row(s), version=3), "unsupported sent record version 3"),
     "with an unknown field": (lambda s: edited(row(s), more=1), "unknown field `more`"),
     "not named .json": (lambda s: s.put("messages/x", b""), "unexpected sent record entry 'x'"),
-    "named in no UTF-8": (lambda s: (s.folder("messages") / "\udcff").write_bytes(b""), "is not UTF-8"),
-    "a directory": (lambda s: instead(row(s), Path.mkdir), "is not a regular file"),
-    "a link": (lambda s: instead(row(s), lambda p: p.symlink_to(row(s, 0))), "Too many levels"),
-    "a folder that is none": (lambda s: (shutil.rmtree(s.folder("messages")),
+    "with a non-UTF-8 name": (lambda s: (s.folder("messages") / "\udcff").write_bytes(b""), "is not UTF-8"),
+    "a directory": (lambda s: replace_file(row(s), Path.mkdir), "is not a regular file"),
+    "a link": (lambda s: replace_file(row(s), lambda p: p.symlink_to(row(s, 0))), "Too many levels"),
+    "directory replaced by a file": (lambda s: (shutil.rmtree(s.folder("messages")),
                                          s.folder("messages").write_bytes(b"")), "Not a directory"),
     "all gone": (lambda s: shutil.rmtree(s.folder("messages")), "missing committed sent record"),
 }  # fmt: skip
@@ -146,15 +149,15 @@ NODES: dict[str, tuple[Damage, str]] = {
     "the newest missing": (lambda s: node(s, 0).unlink(), "missing sent commit node"),
     "extra": (lambda s: s.put_node({**s.chain()[0][1], "ordinal": 9}), "unexplained sent commit node"),
     "under another name": (lambda s: edited(node(s), ordinal=7), "sent commit filename mismatch"),
-    "with a wrong ordinal": (lambda s: relinked(s, 1, ordinal=7), "ordinal mismatch: .* has 7, expected 2"),
-    "with a lost predecessor": (lambda s: relinked(s, 1, previous="0" * 64), "missing sent commit node 000"),
-    "that ends too early": (lambda s: relinked(s, 1, previous=None), "count/genesis mismatch: 1 nodes"),
-    "that goes on too far": (lambda s: relinked(s, 2, previous="0" * 64), "count/genesis mismatch: 000"),
-    "for one row twice": (lambda s: relinked(s, 1, **same_row(s)), "references one row more than once"),
-    "for a lost row": (lambda s: relinked(s, 1, filename=OTHER), f"missing committed sent record {OTHER}"),
-    "for another row": (lambda s: relinked(s, 1, rowDigest="0" * 64), "sent row digest mismatch"),
-    "of another version": (lambda s: relinked(s, 1, version=2), "unsupported sent commit version 2"),
-    "with a path for a row": (lambda s: relinked(s, 1, filename="../x"), "invalid sent commit filename"),
+    "with a wrong ordinal": (lambda s: relink(s, 1, ordinal=7), "ordinal mismatch: .* has 7, expected 2"),
+    "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "missing sent commit node 000"),
+    "that ends too early": (lambda s: relink(s, 1, previous=None), "count/genesis mismatch: 1 nodes"),
+    "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "count/genesis mismatch: 000"),
+    "for one row twice": (lambda s: relink(s, 1, **same_row(s)), "references one row more than once"),
+    "for a lost row": (lambda s: relink(s, 1, filename=OTHER), f"missing committed sent record {OTHER}"),
+    "for another row": (lambda s: relink(s, 1, rowDigest="0" * 64), "sent row digest mismatch"),
+    "of another version": (lambda s: relink(s, 1, version=2), "unsupported sent commit version 2"),
+    "with a path for a row": (lambda s: relink(s, 1, filename="../x"), "invalid sent commit filename"),
     "corrupt": (lambda s: node(s).write_bytes(b"[]"), "reading sent commit"),
     "not named .json": (lambda s: s.put("commits/x", b""), "unexpected sent commit entry 'x'"),
 }  # fmt: skip
@@ -170,21 +173,22 @@ KEYS: dict[str, tuple[Damage, str]] = {
     "not named .json": (lambda s: s.put("keys/x", b""), "unexpected sent key entry 'x'"),
 }
 INTENTS: dict[str, tuple[Damage, str]] = {
-    "two": (lambda s: (pend(s, 2), pend(s, 2, body="b")), "multiple pending sent intents"),
+    "two": (lambda s: (add_pending(s, 2), add_pending(s, 2, body="b")), "multiple pending sent intents"),
     "not named .json": (lambda s: s.put("pending/x", b""), "unexpected pending sent record entry 'x'"),
     "not named by a digest": (lambda s: s.put("pending/x.json", b""), "invalid pending sent record digest"),
     "under another digest": (lambda s: s.put(f"pending/{'0' * 64}.json", load(row(s))), "digest mismatch"),
-    "without filename": (lambda s: pend(s, 2, filename="x.md"), "invalid sent record filename"),
-    "for an older row": (lambda s: pend(s, 1), "is missing its active marker: 1800000001000"),
-    "for the newest row, but another": (lambda s: pend(s, 2, body="b"), "differs from head tip"),
-    "with the pointer to another": (lambda s: (pend(s, 2, True), edited(s.active, recordDigest="0" * 64)),
+    "without filename": (lambda s: add_pending(s, 2, filename="x.md"), "invalid sent record filename"),
+    "for an older row": (lambda s: add_pending(s, 1), "is missing its active marker: 1800000001000"),
+    "for the newest row, but another": (lambda s: add_pending(s, 2, body="b"), "differs from head tip"),
+    "with the pointer to another": (lambda s: (add_pending(s, 2, True),
+                                               edited(s.active, recordDigest="0" * 64)),
                                     "active sent intent differs from pending record"),
     "a pointer alone, to nothing": (lambda s: s.put_active({**load(row(s)), "filename": OTHER}),
                                     f"active sent intent {OTHER} is not committed"),
     "a pointer alone, to an older row": (lambda s: s.put_active(load(row(s, 1))), "before the newest row"),
     "a pointer alone, to another row": (lambda s: s.put_active({**load(row(s, 2)), "body": "b"}),
                                         "differs from committed row"),
-    "both, for an older row": (lambda s: pend(s, 1, True), "before the newest row"),
+    "both, for an older row": (lambda s: add_pending(s, 1, True), "before the newest row"),
     "a corrupt pointer": (lambda s: s.active.write_bytes(b"{}"), "reading active sent intent"),
     "a pointer of another version": (lambda s: (s.put_active(load(row(s, 2))), edited(s.active, version=2)),
                                      "unsupported active sent version 2"),

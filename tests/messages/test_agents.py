@@ -1,4 +1,4 @@
-"""Who there is: declarations, addresses that move, ids that stay, names that nobody guesses."""
+"""The agent catalog: declarations, movable addresses, stable ids and name resolution."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from tests.messages.ground import ALICE, BOB, CAROL, Sent, snapshot
 
 
 def declare(catalog: Path, place: str, **declaration: object) -> None:
-    """Write an `agent.json` by hand."""
+    """Write an `agent.json` directly."""
     home = catalog / "agents" / place
     (home / "resources" / "inbox").mkdir(parents=True)
     (home / "resources" / "archive").mkdir()
     (home / "agent.json").write_text(json.dumps(declaration))
 
 
-def test_what_a_new_agent_gets(catalog: Path) -> None:
-    """A declaration with a lower-case UUIDv7, and empty boxes, in a catalog for its owner alone."""
+def test_add_agent_creates_its_files(catalog: Path) -> None:
+    """A new agent gets a lowercase UUIDv7 and empty mailboxes, in an owner-only catalog."""
     with messages.open(catalog, runtime=real_runtime()) as mail:
         agent = mail.add_agent("dev3.ci.builder", name="The builder").agent
     home = catalog / "agents" / "dev3" / "ci.builder"
@@ -49,15 +49,15 @@ def test_what_a_new_agent_gets(catalog: Path) -> None:
     "address",
     ["h", "h.", ".a", "h..a", "H.a", "h.a/b", "h.-a", "h.a-", "../x.y", "h.a\n", "h." + "a" * 64],
 )
-def test_addresses_that_are_none(mail: Mail, address: str) -> None:
-    """What is no HOST.ADDRESS is refused, and becomes no path."""
+def test_invalid_addresses_are_rejected(mail: Mail, address: str) -> None:
+    """An address must have the form HOST.ADDRESS."""
     with pytest.raises(InvalidRequest):
         mail.add_agent(address)
 
 
 @pytest.mark.parametrize("id", ["", "a b", "a/b", "a\\b", ".a", "a.", "a..b", "é", "x" * 256, "a\n"])
-def test_ids_that_are_none(mail: Mail, id: str) -> None:
-    """An id is 1 to 255 printable ASCII characters that could not become a path."""
+def test_invalid_ids_are_rejected(mail: Mail, id: str) -> None:
+    """An id is 1 to 255 printable ASCII characters that cannot form a path."""
     if id:
         with pytest.raises(InvalidRequest):
             mail.add_agent("h.new", id=id)
@@ -65,8 +65,8 @@ def test_ids_that_are_none(mail: Mail, id: str) -> None:
         mail.find(AgentId(id))
 
 
-def test_what_is_in_use(mail: Mail) -> None:
-    """An address in use, an id in use, another host, and the move of a retired agent are refused."""
+def test_conflicting_adds_and_moves_are_rejected(mail: Mail) -> None:
+    """Addresses and ids are unique, and an agent cannot change host or move once retired."""
     alice = mail.find(ALICE).agent.known_id
     with pytest.raises(InvalidState, match=f"the address h.alice is already used by agent {alice}"):
         mail.add_agent(ALICE)
@@ -82,7 +82,7 @@ def test_what_is_in_use(mail: Mail) -> None:
 
 
 def test_a_move_and_a_retirement_keep_id_and_mail(mail: Mail, alice: Sent) -> None:
-    """The id, the folder, the mail and the history stay; the address is free at once."""
+    """The id, directory, mail and history are kept, and the old address is freed immediately."""
     before = mail.find(ALICE)
     mail.send(ALICE, BOB, "hello")
     mail.move_agent(ALICE, "h.alpha")
@@ -100,8 +100,8 @@ def test_a_move_and_a_retirement_keep_id_and_mail(mail: Mail, alice: Sent) -> No
     assert mail.retire_agent(AgentId(before.agent.known_id)).agent.retired
 
 
-def test_a_retired_agent_answers_only_if_nobody_else_does(mail: Mail) -> None:
-    """Its last address still finds it, until somebody lives there."""
+def test_retired_agent_resolves_until_its_address_is_reused(mail: Mail) -> None:
+    """A retired agent is found by its last address until another agent takes it."""
     retired = mail.retire_agent(CAROL)
     assert mail.find(CAROL) == retired
     successor = mail.add_agent(CAROL)
@@ -110,13 +110,13 @@ def test_a_retired_agent_answers_only_if_nobody_else_does(mail: Mail) -> None:
     assert successor.place != retired.place
 
 
-def test_a_name_that_could_mean_two_is_refused_with_both(mail: Mail) -> None:
-    """The same address on two hosts, or two ways to split one text: both candidates are named."""
+def test_ambiguous_name_lists_both_candidates(mail: Mail) -> None:
+    """A name is ambiguous if it exists on two hosts or can be split in two ways."""
     other = mail.add_agent("g.alice")
-    with pytest.raises(AmbiguousAgent) as refusal:
+    with pytest.raises(AmbiguousAgent) as raised:
         mail.find("alice")
-    assert mail.find(ALICE).agent.known_id in refusal.value.detail
-    assert other.agent.known_id in refusal.value.detail
+    assert mail.find(ALICE).agent.known_id in raised.value.detail
+    assert other.agent.known_id in raised.value.detail
 
     declare(Path(mail.catalog.path), "x.y/z", id="split-1", host="x.y", identity="z")
     declare(Path(mail.catalog.path), "x/y.z", id="split-2", host="x", identity="y.z")
@@ -125,8 +125,8 @@ def test_a_name_that_could_mean_two_is_refused_with_both(mail: Mail) -> None:
     assert mail.find("bob") == mail.find(BOB)
 
 
-def test_an_id_is_no_address_and_no_name_routes(mail: Mail) -> None:
-    """An id in an address's place finds nobody, an address in an id's place neither, a name never."""
+def test_ids_addresses_and_names_are_not_interchangeable(mail: Mail) -> None:
+    """An id does not resolve as an address or vice versa, and a display name never resolves."""
     mail.add_agent("h.new", name="zoe")
     for wanted in (mail.find(ALICE).agent.known_id, "zoe", AgentId(ALICE), "h.alice ", "H.ALICE", "h..alice"):
         with pytest.raises(NotFound):
@@ -141,8 +141,8 @@ def test_an_id_is_no_address_and_no_name_routes(mail: Mail) -> None:
      '{"host":"H","identity":"x"}', '{"host":"h","identity":"x","id":"a b"}',
      '{"host":"h","identity":"x","address":"X"}'],
 )  # fmt: skip
-def test_a_declaration_that_is_none(mail: Mail, catalog: Path, declaration: str) -> None:
-    """It is named wherever somebody is not found, and leaves all others as they are."""
+def test_invalid_declaration_is_reported(mail: Mail, catalog: Path, declaration: str) -> None:
+    """Not-found errors mention the unreadable file, and other agents are unaffected."""
     declare(catalog, "h/broken")
     (catalog / "agents" / "h" / "broken" / "agent.json").write_text(declaration)
 
@@ -152,8 +152,8 @@ def test_a_declaration_that_is_none(mail: Mail, catalog: Path, declaration: str)
         mail.find("h.broken")
 
 
-def test_links_lead_nowhere(mail: Mail, catalog: Path, tmp_path: Path) -> None:
-    """A link in the place of a host's or an agent's folder, or of a box, is not followed."""
+def test_symlinks_are_not_followed(mail: Mail, catalog: Path, tmp_path: Path) -> None:
+    """A symlink in place of a host directory, agent directory or mailbox is not followed."""
     outside = tmp_path / "outside"
     declare(tmp_path, "../outside", id="evil", host="h", identity="evil")
     (catalog / "agents" / "h" / "evil").symlink_to(outside)
@@ -163,7 +163,7 @@ def test_links_lead_nowhere(mail: Mail, catalog: Path, tmp_path: Path) -> None:
     box.symlink_to(outside)
     before = snapshot(outside)
 
-    assert [one.agent.identity for one in mail.agents().subjects] == ["alice", "bob", "carol"]
+    assert [subject.agent.identity for subject in mail.agents().subjects] == ["alice", "bob", "carol"]
     with pytest.raises(messages.mail.LedgerDamaged):
         mail.ls(BOB)
     with pytest.raises(Exception, match="may not have been sent"):
@@ -171,8 +171,8 @@ def test_links_lead_nowhere(mail: Mail, catalog: Path, tmp_path: Path) -> None:
     assert snapshot(outside) == before
 
 
-def test_no_catalog_is_no_agents(tmp_path: Path) -> None:
-    """A catalog that is not there is not made by asking, and a file in its place is refused."""
+def test_missing_catalog_has_no_agents(tmp_path: Path) -> None:
+    """A lookup does not create the catalog, and a file at the catalog's path is an error."""
     with messages.open(tmp_path / "none") as mail, pytest.raises(NotFound, match="no catalog at"):
         mail.find(ALICE)
     assert not (tmp_path / "none").exists()
@@ -181,8 +181,8 @@ def test_no_catalog_is_no_agents(tmp_path: Path) -> None:
         messages.open(tmp_path / "file")
 
 
-def test_adding_again_after_a_death(mail: Mail, catalog: Path) -> None:
-    """What an interrupted `add` left, folders without a declaration, is used by the next one."""
+def test_add_succeeds_after_an_interrupted_add(mail: Mail, catalog: Path) -> None:
+    """Directories left without a declaration are reused."""
     (catalog / "agents" / "h" / "new" / "resources" / "inbox").mkdir(parents=True)
 
     assert mail.add_agent("h.new").place == "agents/h/new"
@@ -190,8 +190,8 @@ def test_adding_again_after_a_death(mail: Mail, catalog: Path) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_declaration_is_read_as_windows_saves_it(mail: Mail, catalog: Path, encoding: str) -> None:
-    """A byte order mark and Windows line ends are no part of it."""
+def test_declaration_may_use_windows_encodings(mail: Mail, catalog: Path, encoding: str) -> None:
+    """A byte order mark and CRLF line endings are accepted."""
     declare(catalog, "h/new")
     declaration = '{"host": "h",\r\n "identity": "new", "name": "Jürgen"}\r\n'
     (catalog / "agents" / "h" / "new" / "agent.json").write_bytes(declaration.encode(encoding))

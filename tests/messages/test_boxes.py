@@ -1,4 +1,4 @@
-"""Inbox and archive, answers and conversations."""
+"""Inbox, archive, replies and threads."""
 
 from __future__ import annotations
 
@@ -15,91 +15,89 @@ from tests.messages.ground import ALICE, BOB, CAROL, Sent, snapshot
 FOREIGN = "1700000000000-aaaaaa.md"
 
 
-def test_what_is_listed(mail: Mail, bob: Sent, world: World) -> None:
-    """The inbox by filename, filters strict; other names, temporary files and folders are no messages."""
-    one = mail.send(ALICE, BOB, "one")
+def test_inbox_listing_and_filters(mail: Mail, bob: Sent, world: World) -> None:
+    """Messages are sorted by filename and filters are exact. Other files and directories are ignored."""
+    first = mail.send(ALICE, BOB, "one")
     world.pass_seconds(1)
-    two = mail.send(CAROL, BOB, "two", subject="s")
+    second = mail.send(CAROL, BOB, "two", subject="s")
     for name in ("note.md", ".message.tmp-1-2", "1700000000000-AAAAAA.md", "x"):
         bob.box("inbox", name).write_bytes(b"\xff")
     (bob.home / "resources" / "inbox" / "folder").mkdir()
 
-    assert [row.filename for row in mail.ls(BOB)] == [one, two]
-    assert [row.filename for row in mail.ls(BOB, since=1_800_000_000_000)] == [two]
-    assert [row.filename for row in mail.ls(BOB, from_=ALICE)] == [one]
+    assert [row.filename for row in mail.ls(BOB)] == [first, second]
+    assert [row.filename for row in mail.ls(BOB, since=1_800_000_000_000)] == [second]
+    assert [row.filename for row in mail.ls(BOB, from_=ALICE)] == [first]
     assert mail.ls(BOB, from_="alice") == []
     assert [row.body for row in mail.ls(BOB, include_body=True)] == ["one\n", "two\n"]
     assert mail.ls(BOB, archive=True) == []
 
 
-def test_mail_of_a_sender_that_has_moved(mail: Mail, world: World) -> None:
-    """A list of one sender's mail has all of it, whether the sender is named by the address of then, by the
-    one of now, or by its id.
-    """
-    one = mail.send(ALICE, BOB, "one")
+def test_sender_filter_follows_a_moved_sender(mail: Mail, world: World) -> None:
+    """The current address or the id matches all of a sender's mail, and the old address only old mail."""
+    first = mail.send(ALICE, BOB, "one")
     world.pass_seconds(1)
     moved = mail.move_agent(ALICE, "h.maker")
-    two = mail.send("h.maker", BOB, "two")
+    second = mail.send("h.maker", BOB, "two")
 
     for name in ("h.maker", moved.agent.known_id):
-        assert [row.filename for row in mail.ls(BOB, from_=name)] == [one, two]
-    assert [row.filename for row in mail.ls(BOB, from_=ALICE)] == [one]
+        assert [row.filename for row in mail.ls(BOB, from_=name)] == [first, second]
+    assert [row.filename for row in mail.ls(BOB, from_=ALICE)] == [first]
 
 
-def test_archiving(mail: Mail, bob: Sent) -> None:
-    """A message moves once; again changes nothing; the archive wins over a copy that comes back."""
-    one = mail.send(ALICE, BOB, "one")
-    content = bob.box("inbox", one).read_bytes()
-    mail.archive(BOB, one)
-    mail.archive(BOB, one)
+def test_archiving_is_idempotent(mail: Mail, bob: Sent) -> None:
+    """A message moves once, and the archived copy hides a duplicate that reappears in the inbox."""
+    first = mail.send(ALICE, BOB, "one")
+    content = bob.box("inbox", first).read_bytes()
+    mail.archive(BOB, first)
+    mail.archive(BOB, first)
 
     assert (mail.ls(BOB), bob.inbox()) == ([], [])
-    assert bob.box("archive", one).read_bytes() == content
-    bob.box("inbox", one).write_bytes(content)
+    assert bob.box("archive", first).read_bytes() == content
+    bob.box("inbox", first).write_bytes(content)
     before = snapshot(bob.home)
     assert mail.ls(BOB) == []
     assert snapshot(bob.home) == before
-    mail.archive(BOB, one)
+    mail.archive(BOB, first)
     assert bob.inbox() == []
 
 
 def test_archiving_never_overwrites(mail: Mail, bob: Sent) -> None:
-    """Other bytes under the name in the archive stay, and so does the message."""
-    one = mail.send(ALICE, BOB, "one")
-    bob.box("archive", one).write_bytes(b"other")
+    """A different file with the same name in the archive is a collision, and both files stay."""
+    first = mail.send(ALICE, BOB, "one")
+    bob.box("archive", first).write_bytes(b"other")
 
     with pytest.raises(MessageCollision):
-        mail.archive(BOB, one)
+        mail.archive(BOB, first)
 
-    assert bob.box("archive", one).read_bytes() == b"other"
-    assert bob.inbox() == [one]
+    assert bob.box("archive", first).read_bytes() == b"other"
+    assert bob.inbox() == [first]
 
 
 @pytest.mark.parametrize("name", ["../../agent.json", FOREIGN, "", "x/y", "1700000000000-aaaaaa.md\n"])
-def test_messages_that_are_not_there(mail: Mail, name: str) -> None:
-    """A name that is none, or that no box holds, is not found, and is never a path."""
-    for act in (mail.read, mail.archive, mail.thread):
+def test_unknown_messages_are_not_found(mail: Mail, name: str) -> None:
+    """An invalid or unknown filename is not found, and is never treated as a path."""
+    for operation in (mail.read, mail.archive, mail.thread):
         with pytest.raises(NotFound):
-            act(BOB, name)
+            operation(BOB, name)
     with pytest.raises(NotFound):
         mail.reply(BOB, name, "x")
 
 
-def test_reading(mail: Mail, bob: Sent) -> None:
-    """A message is read from the inbox, else from the archive, and reading moves nothing."""
-    one = mail.send(ALICE, BOB, "one", subject="s", tags=["a"])
-    read = mail.read(BOB, one)
+def test_read_checks_inbox_then_archive(mail: Mail, bob: Sent) -> None:
+    """A message is read from either mailbox, and reading does not move it."""
+    first = mail.send(ALICE, BOB, "one", subject="s", tags=["a"])
+    read = mail.read(BOB, first)
     with pytest.raises(NotFound, match="in the archive"):
-        mail.read(BOB, one, archive=True)
-    mail.archive(BOB, one)
+        mail.read(BOB, first, archive=True)
+    mail.archive(BOB, first)
 
     assert (read.row.subject, read.row.tags, read.row.body) == ("s", ["a"], "one\n")
-    assert read.raw == bob.box("archive", one).read_bytes()
-    assert mail.read(BOB, one) == mail.read(BOB, one, archive=True) == read
+    assert read.raw == bob.box("archive", first).read_bytes()
+    assert mail.read(BOB, first) == mail.read(BOB, first, archive=True) == read
 
 
-def test_a_message_that_is_no_text(mail: Mail, bob: Sent) -> None:
-    """A message that is not UTF-8 is named, and can be archived out of the way."""
+def test_non_utf8_message_is_reported(mail: Mail, bob: Sent) -> None:
+    """The error names the file, which can still be archived."""
     bob.box("inbox", FOREIGN).write_bytes(b"\xff")
     with pytest.raises(LedgerDamaged, match=rf"{FOREIGN} is not UTF-8"):
         mail.ls(BOB)
@@ -108,51 +106,51 @@ def test_a_message_that_is_no_text(mail: Mail, bob: Sent) -> None:
     assert mail.ls(BOB) == []
 
 
-def test_answering(mail: Mail) -> None:
-    """The answer goes to the sender's id wherever it lives now; `re:` once; tags stay behind; keys work."""
-    one = mail.send(ALICE, BOB, "one", subject="Plan", tags=["a"])
+def test_reply_goes_to_the_sender_id(mail: Mail) -> None:
+    """A reply follows a moved sender, adds `re:` once, drops tags and supports idempotency keys."""
+    first = mail.send(ALICE, BOB, "one", subject="Plan", tags=["a"])
     mail.move_agent(ALICE, "h.moved")
     mail.add_agent(ALICE)
-    two = mail.reply(BOB, one, "two", idempotency_key="k")
-    assert mail.reply(BOB, one, "two", idempotency_key="k") == two
-    mail.archive("h.moved", two)
-    three = mail.reply("h.moved", two, "three", subject="Other")
-    four = mail.reply("h.moved", two, "four")
+    second = mail.reply(BOB, first, "two", idempotency_key="k")
+    assert mail.reply(BOB, first, "two", idempotency_key="k") == second
+    mail.archive("h.moved", second)
+    third = mail.reply("h.moved", second, "three", subject="Other")
+    fourth = mail.reply("h.moved", second, "four")
 
     (row,) = mail.sent(BOB).messages
-    assert (row.to, row.in_reply_to, row.subject) == (mail.find("h.moved").agent.id, one, "re: Plan")
+    assert (row.to, row.in_reply_to, row.subject) == (mail.find("h.moved").agent.id, first, "re: Plan")
     assert (row.tags, row.idempotency_key) == ([], "k")
     assert mail.ls(ALICE) == []
-    assert [mail.read(BOB, name).row.subject for name in (three, four)] == ["Other", "re: Plan"]
+    assert [mail.read(BOB, name).row.subject for name in (third, fourth)] == ["Other", "re: Plan"]
 
 
 @pytest.mark.parametrize(
-    ("subject", "answer"),
+    ("subject", "expected"),
     [("RE: x", "RE: x"), ("Re:x", "Re:x"), ("  re: x", "re: x"), ("", "re:"), ("éé", "re: éé"),
      ("a\x1b[2Jb", "re: a [2Jb"), ("x" * 2_000, "re: " + "x" * 996)],
 )  # fmt: skip
-def test_the_subject_of_an_answer(mail: Mail, bob: Sent, subject: str, answer: str) -> None:
-    """It is taken over once, made safe for a header, whatever the other one wrote."""
+def test_reply_subject_is_sanitised(mail: Mail, bob: Sent, subject: str, expected: str) -> None:
+    """The subject gets one `re:` prefix and is made safe for a header."""
     author = mail.find(ALICE).agent.id
     bob.box("inbox", FOREIGN).write_text(f"---\nfrom: x\nfrom-id: {author}\nsubject: {subject}\n---\nx\n")
     name = mail.reply(BOB, FOREIGN, "y")
 
-    assert mail.read(ALICE, name).row.subject == answer
+    assert mail.read(ALICE, name).row.subject == expected
 
 
-def test_an_answer_to_nobody(mail: Mail, bob: Sent) -> None:
-    """A sender that is retired or unknown is not answered; nothing else is tried."""
-    one = mail.send(CAROL, BOB, "one")
+def test_reply_to_a_missing_sender_is_rejected(mail: Mail, bob: Sent) -> None:
+    """A reply to a retired or unknown sender fails, with no fallback to the address."""
+    first = mail.send(CAROL, BOB, "one")
     mail.retire_agent(CAROL)
     with pytest.raises(InvalidState, match="is retired"):
-        mail.reply(BOB, one, "x")
+        mail.reply(BOB, first, "x")
     bob.box("inbox", FOREIGN).write_text(f"---\nfrom: {ALICE}\nfrom-id: gone\n---\nx\n")
     with pytest.raises(NotFound, match="no agent 'gone'"):
         mail.reply(BOB, FOREIGN, "x")
 
 
-def test_conversations(mail: Mail, world: World) -> None:
-    """From any of its messages the whole conversation is found, in time or as a tree, archived or not."""
+def test_thread_is_found_from_any_message(mail: Mail, world: World) -> None:
+    """A thread includes archived messages and is available in time order or as a tree."""
 
     def after(name: str) -> str:
         world.pass_seconds(1)
@@ -177,8 +175,8 @@ def test_conversations(mail: Mail, world: World) -> None:
         assert thread.unreadable == []
 
 
-def test_a_circle_of_answers_ends(mail: Mail, bob: Sent) -> None:
-    """Messages that answer each other in a circle are each told once."""
+def test_reply_cycle_terminates(mail: Mail, bob: Sent) -> None:
+    """Messages that reply to each other in a cycle are each listed once."""
     other = FOREIGN.replace("aaaaaa", "bbbbbb")
     bob.box("inbox", FOREIGN).write_text(f"---\nin-reply-to: {other}\n---\nx")
     bob.box("inbox", other).write_text(f"---\nin-reply-to: {FOREIGN}\n---\nx")
@@ -186,21 +184,21 @@ def test_a_circle_of_answers_ends(mail: Mail, bob: Sent) -> None:
     assert {post.filename for post in mail.thread(BOB, FOREIGN).posts} == {FOREIGN, other}
 
 
-def test_a_conversation_beside_what_cannot_be_read(mail: Mail, catalog: Path) -> None:
-    """Other boxes that cannot be read are named, not passed over in silence."""
-    one = mail.send(ALICE, BOB, "one")
+def test_thread_reports_unreadable_mailboxes(mail: Mail, catalog: Path) -> None:
+    """Mailboxes that cannot be read are listed instead of being skipped silently."""
+    first = mail.send(ALICE, BOB, "one")
     Sent(catalog, CAROL).box("inbox", FOREIGN).write_bytes(b"\xff")
     box = catalog / "agents/h/alice/resources/archive"
     box.rmdir()
     box.write_bytes(b"")
-    thread = mail.thread(BOB, one)
+    thread = mail.thread(BOB, first)
 
-    assert [post.filename for post in thread.posts] == [one]
+    assert [post.filename for post in thread.posts] == [first]
     assert len(thread.unreadable) == 2
 
 
-def test_an_agent_without_boxes(mail: Mail, catalog: Path) -> None:
-    """Boxes that nobody made yet are empty; the first delivery makes them."""
+def test_missing_mailboxes_are_created_on_delivery(mail: Mail, catalog: Path) -> None:
+    """A missing mailbox is empty until the first delivery creates it."""
     for path in sorted((catalog / "agents/h/bob/resources").rglob("*"), reverse=True):
         path.rmdir()
     (catalog / "agents/h/bob/resources").rmdir()

@@ -1,4 +1,4 @@
-"""A sender dies anywhere, for real; whoever comes next finds one message, whole, under one name."""
+"""Recovery after a sender crashes: the message is delivered once, intact, under one filename."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from tessera.testing import DEATH, World
 from tests.messages.ground import ALICE, BOB, Sent, run
 from tests.messages.noted import Death, Noted
 
-WAY = [point for (_, after), point in PUBLICATION.items() if after != "abandoned"]
-POINTS = ["message.coverage", *WAY]
+PUBLISH_POINTS = [point for (_, after), point in PUBLICATION.items() if after != "abandoned"]
+POINTS = ["message.coverage", *PUBLISH_POINTS]
 UNLISTED = {"message.pending", "message.active", "message.recipient", "message.row", "message.node"}
 CLEARED = ["message.pending_cleanup", "message.active_cleanup"]
 COMMITTED = ["message.head", "message.key", *CLEARED]
@@ -34,10 +34,12 @@ LONG = "TESSERA_LONG" in os.environ
 
 @pytest.mark.parametrize("keyed", [True, False], ids=["keyed", "unkeyed"])
 @pytest.mark.parametrize("point", POINTS)
-def test_every_point(mail: Mail, catalog: Path, alice: Sent, bob: Sent, point: str, keyed: bool) -> None:
-    """The process dies at the point. Until the next send, a read says honestly how much there is; the retry
-    gives one message with the bytes of the first try; without a key, a second one once the pending record is
-    cleared.
+def test_retry_after_a_crash_at_each_point(
+    mail: Mail, catalog: Path, alice: Sent, bob: Sent, point: str, keyed: bool
+) -> None:
+    """Reads report partial coverage after the crash, and a retry completes the original message.
+
+    Without an idempotency key, a retry sends a second message once the pending record has been cleared.
     """
     args = ["send", BOB, "--as", ALICE, "-m", "hello", *(["--idempotency-key", "k"] if keyed else [])]
     died = run(catalog, *args, at=point)
@@ -57,11 +59,11 @@ def test_every_point(mail: Mail, catalog: Path, alice: Sent, bob: Sent, point: s
     assert isinstance(after.coverage, Since)
     assert [row.filename for row in after.messages] == expected == bob.inbox()
     assert (alice.names("pending"), alice.active.exists()) == ([], False)
-    assert [one.ok for one in mail.verify(ALICE)] == [True]
+    assert [report.ok for report in mail.verify(ALICE)] == [True]
 
 
 def mortal(world: World, point: str) -> Runtime:
-    """A runtime that ends what it serves at a crash point."""
+    """Return a runtime that raises SimulatedCrash at a crash point."""
     real = world.runtime()
 
     def reach(name: str) -> None:
@@ -72,17 +74,15 @@ def mortal(world: World, point: str) -> Runtime:
 
 
 @pytest.mark.parametrize("first", POINTS)
-def test_dying_again_inside_recovery(mail: Mail, catalog: Path, world: World, first: str) -> None:
-    """Recovery itself may die at every point, and the next one after it: the message stays one, and each read
-    between is honest.
-    """
+def test_crash_during_recovery(mail: Mail, catalog: Path, world: World, first: str) -> None:
+    """Repeated crashes during recovery still produce one message, and reads in between succeed."""
     sent = Sent(catalog, ALICE)
-    with messages.open(catalog, runtime=mortal(world, first)) as one, pytest.raises(Death):
-        one.send(ALICE, BOB, "hello", idempotency_key="k")
-    for second in WAY:
-        with messages.open(catalog, runtime=mortal(world, second)) as one:
+    with messages.open(catalog, runtime=mortal(world, first)) as sender, pytest.raises(Death):
+        sender.send(ALICE, BOB, "hello", idempotency_key="k")
+    for second in PUBLISH_POINTS:
+        with messages.open(catalog, runtime=mortal(world, second)) as sender:
             try:
-                one.send(ALICE, BOB, "hello", idempotency_key="k")
+                sender.send(ALICE, BOB, "hello", idempotency_key="k")
             except Death:
                 assert not isinstance(mail.sent(ALICE).coverage, Unavailable)
                 assert [report.ok for report in mail.verify(ALICE)] == [True]
@@ -94,10 +94,10 @@ def test_dying_again_inside_recovery(mail: Mail, catalog: Path, world: World, fi
 
 
 @pytest.mark.parametrize("point", [point for point in POINTS if point not in COMMITTED[1:]])
-def test_another_message_after_a_death(mail: Mail, catalog: Path, world: World, point: str) -> None:
-    """If something else is sent next, the interrupted message goes out first, and both are listed."""
-    with messages.open(catalog, runtime=mortal(world, point)) as one, pytest.raises(Death):
-        one.send(ALICE, BOB, "first")
+def test_next_send_completes_the_interrupted_one(mail: Mail, catalog: Path, world: World, point: str) -> None:
+    """The interrupted message is delivered before the new one, and both are listed."""
+    with messages.open(catalog, runtime=mortal(world, point)) as sender, pytest.raises(Death):
+        sender.send(ALICE, BOB, "first")
     world.pass_seconds(1)
     mail.send(ALICE, "h.carol", "second")
     bodies = [row.body for row in mail.sent(ALICE, include_body=True).messages]
@@ -107,18 +107,18 @@ def test_another_message_after_a_death(mail: Mail, catalog: Path, world: World, 
 
 
 @pytest.mark.parametrize("point", sorted(UNLISTED))
-def test_what_is_left_of_dead_processes_is_swept(
+def test_temporary_files_of_a_crashed_sender_are_removed(
     mail: Mail, alice: Sent, bob: Sent, world, point: str
 ) -> None:
-    """Temporary files of a dead sender are invisible, and go with its next send; another sender's stay."""
-    with messages.open(mail.catalog.path, runtime=mortal(world, point)) as one, pytest.raises(Death):
-        one.send(ALICE, BOB, "hello")
+    """A sender's next send removes its own temporary files, but not those of other senders."""
+    with messages.open(mail.catalog.path, runtime=mortal(world, point)) as sender, pytest.raises(Death):
+        sender.send(ALICE, BOB, "hello")
     owner = owner_tag(mail.find(ALICE))
     mine = [alice.path / f".message.tmp-{owner}-1"]
     mine += [
         alice.folder(name) / f".message.tmp-{owner}-1" for name in ("pending", "messages", "commits", "keys")
     ]
-    if point not in ("message.row", "message.node"):  # a row says that the inbox is done with
+    if point not in ("message.row", "message.node"):  # once the row exists, recovery skips the inbox
         mine += [bob.box("inbox", f".message.tmp-{owner}-1")]
     other = bob.box("inbox", ".message.tmp-0123456789abcdef-1")
     for path in (*mine, other):
@@ -131,13 +131,13 @@ def test_what_is_left_of_dead_processes_is_swept(
     assert other.exists()
 
 
-def test_recovery_does_not_bring_back_what_was_archived(mail: Mail, bob: Sent, world: World) -> None:
-    """The recipient archives a message whose sender died right after its delivery: it does not come again."""
+def test_recovery_does_not_redeliver_an_archived_message(mail: Mail, bob: Sent, world: World) -> None:
+    """A message archived between the crash and the recovery does not return to the inbox."""
     with (
-        messages.open(mail.catalog.path, runtime=mortal(world, "message.recipient")) as one,
+        messages.open(mail.catalog.path, runtime=mortal(world, "message.recipient")) as sender,
         pytest.raises(Death),
     ):
-        one.send(ALICE, BOB, "hello", idempotency_key="k")
+        sender.send(ALICE, BOB, "hello", idempotency_key="k")
     (filename,) = bob.inbox()
     mail.archive(BOB, filename)
 
@@ -146,28 +146,28 @@ def test_recovery_does_not_bring_back_what_was_archived(mail: Mail, bob: Sent, w
     assert bob.box("archive", filename).exists()
 
 
-class ArchivingMeanwhile(Noted):
-    """A disk on which the recipient archives the message just before the sender delivers it again."""
+class ArchiveBeforeDelivery(Noted):
+    """An `os` replacement that archives the message just before the sender redelivers it."""
 
-    def __init__(self, act: Callable[[], None]) -> None:
+    def __init__(self, callback: Callable[[], None]) -> None:
         super().__init__()
-        self.act = act
+        self.callback = callback
 
     def link(self, src: str, dst: str, **options: Any) -> None:
         if self._at(dst, options["dst_dir_fd"]).endswith(f"inbox/{dst}"):
-            self.act()
+            self.callback()
         super().link(src, dst, **options)
 
 
-def test_recovery_and_archiving_at_once(
+def test_archiving_during_recovery(
     mail: Mail, bob: Sent, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The recipient archives between the sender's look and its delivery: the new copy goes again."""
+    """If the recipient archives between the sender's check and its delivery, the new copy is removed."""
     dying = mortal(world, "message.recipient")
-    with messages.open(mail.catalog.path, runtime=dying) as one, pytest.raises(Death):
-        one.send(ALICE, BOB, "hello", idempotency_key="k")
+    with messages.open(mail.catalog.path, runtime=dying) as sender, pytest.raises(Death):
+        sender.send(ALICE, BOB, "hello", idempotency_key="k")
     (name,) = bob.inbox()
-    racing = ArchivingMeanwhile(lambda: bob.box("inbox", name).rename(bob.box("archive", name)))
+    racing = ArchiveBeforeDelivery(lambda: bob.box("inbox", name).rename(bob.box("archive", name)))
     with monkeypatch.context() as patch:
         patch.setattr(directories, "os", racing)
         with messages.open(mail.catalog.path) as later:
@@ -178,9 +178,12 @@ def test_recovery_and_archiving_at_once(
 
 
 def test_recovery_with_a_row_does_not_deliver_again(mail: Mail, bob: Sent, world: World) -> None:
-    """A row proves the delivery: a copy that the recipient has removed since stays removed."""
-    with messages.open(mail.catalog.path, runtime=mortal(world, "message.row")) as one, pytest.raises(Death):
-        one.send(ALICE, BOB, "hello")
+    """A row proves delivery, so a copy that the recipient has deleted is not restored."""
+    with (
+        messages.open(mail.catalog.path, runtime=mortal(world, "message.row")) as sender,
+        pytest.raises(Death),
+    ):
+        sender.send(ALICE, BOB, "hello")
     (filename,) = bob.inbox()
     bob.box("inbox", filename).unlink()
 
@@ -200,29 +203,27 @@ with messages.open(sys.argv[1]) as mail:
 """
 
 
-def test_killed_at_any_moment(mail: Mail, catalog: Path, alice: Sent, bob: Sent) -> None:
-    """Senders are killed while they send. Whatever they were told is in the ledger, the recipient holds
-    nothing that no ledger knows, and one more send makes everything complete.
-    """
+def test_senders_killed_at_random_times(mail: Mail, catalog: Path, alice: Sent, bob: Sent) -> None:
+    """Acknowledged sends are in the ledger, every delivered message is recorded, and recovery completes."""
     chance = random.Random(20261130)
-    told: list[str] = []
+    acknowledged: list[str] = []
     for round_ in range(200 if LONG else 12):
         with subprocess.Popen(
             [sys.executable, "-c", SENDER, str(catalog), str(round_)], stdout=subprocess.PIPE, text=True
         ) as process:
             assert process.stdout is not None
-            told += [process.stdout.readline().strip() for _ in range(chance.randrange(1, 4))]
+            acknowledged += [process.stdout.readline().strip() for _ in range(chance.randrange(1, 4))]
             try:
                 process.wait(timeout=chance.uniform(0, 0.06))
             except subprocess.TimeoutExpired:
                 process.send_signal(signal.SIGKILL)
-            told += process.stdout.read().split()
+            acknowledged += process.stdout.read().split()
         history = mail.sent(ALICE)
-        assert {*told} <= {row.filename for row in history.messages}
+        assert {*acknowledged} <= {row.filename for row in history.messages}
         known = {row["filename"] for row in alice.rows()} | alice.pending_filenames()
         assert {*bob.inbox()} <= known
     with messages.open(catalog, runtime=real_runtime()) as later:
         later.send(ALICE, BOB, "the last")
     assert isinstance(mail.sent(ALICE).coverage, Since)
     assert [row["filename"] for row in alice.rows()] == bob.inbox()
-    assert [one.ok for one in mail.verify()] == [True, True, True]
+    assert [report.ok for report in mail.verify()] == [True, True, True]

@@ -1,4 +1,4 @@
-"""The external mailbox: delivered to and from like anybody, and known to no ledger."""
+"""The external mailbox, which sends and receives messages without a ledger."""
 
 from __future__ import annotations
 
@@ -15,66 +15,66 @@ from tessera.messages.json_rows import Unavailable
 from tessera.testing import World
 from tests.messages.ground import ALICE, BOB, Sent, snapshot
 
-REFUSALS = (InvalidRequest, LedgerDamaged, NotFound)
+ERRORS = (InvalidRequest, LedgerDamaged, NotFound)
 
 
 @pytest.fixture
-def eval_(mail: Mail, catalog: Path, world: World) -> Iterator[Mail]:
-    """The catalog with the mailbox `judge`."""
+def external(mail: Mail, catalog: Path, world: World) -> Iterator[Mail]:
+    """Open the catalog with the external mailbox `judge`."""
     (catalog / "judge" / "inbox").mkdir(parents=True)
-    with messages.open(catalog, runtime=world.runtime(), external="judge") as one:
-        yield one
+    with messages.open(catalog, runtime=world.runtime(), external="judge") as opened:
+        yield opened
 
 
-def test_both_directions_leave_no_history(eval_: Mail, catalog: Path) -> None:
-    """A question and its answer are delivered, and both ledgers stay unavailable."""
-    question = eval_.send("judge", ALICE, "what did you do?", subject="q")
-    answer = eval_.reply(ALICE, question, "nothing")
+def test_both_directions_leave_no_history(external: Mail, catalog: Path) -> None:
+    """A message and its reply are delivered, and no ledger is created."""
+    question = external.send("judge", ALICE, "what did you do?", subject="q")
+    answer = external.reply(ALICE, question, "nothing")
 
-    (asked,) = eval_.ls(ALICE)
-    assert (asked.from_, asked.from_id) == ("judge", messages.mail.UNSET)
-    (told,) = eval_.ls("judge")
-    assert (told.filename, told.subject, told.from_id) == (answer, "re: q", eval_.find(ALICE).agent.id)
-    assert eval_.read("judge", answer).row.body == "nothing\n"
-    assert eval_.sent(ALICE).coverage == Unavailable()
+    (received,) = external.ls(ALICE)
+    assert (received.from_, received.from_id) == ("judge", messages.mail.UNSET)
+    (reply,) = external.ls("judge")
+    assert (reply.filename, reply.subject, reply.from_id) == (answer, "re: q", external.find(ALICE).agent.id)
+    assert external.read("judge", answer).row.body == "nothing\n"
+    assert external.sent(ALICE).coverage == Unavailable()
     assert not Sent(catalog, ALICE).path.exists()
-    assert eval_.send("judge", ALICE, "again", in_reply_to=answer)
+    assert external.send("judge", ALICE, "again", in_reply_to=answer)
 
 
-def test_a_key_needs_a_ledger(eval_: Mail, catalog: Path) -> None:
-    """An idempotency key is refused at either end, before anything is written; so is a forged header."""
+def test_idempotency_key_needs_a_ledger(external: Mail, catalog: Path) -> None:
+    """A key or a forged header is rejected in both directions before anything is written."""
     before = snapshot(catalog)
     for sender, to in (("judge", ALICE), (ALICE, "judge")):
         with pytest.raises(InvalidRequest, match="do not own an ordinary sent-message index"):
-            eval_.send(sender, to, "x", idempotency_key="k")
+            external.send(sender, to, "x", idempotency_key="k")
         with pytest.raises(InvalidRequest):
-            eval_.send(sender, to, "x", subject="a\nfrom-id: b")
+            external.send(sender, to, "x", subject="a\nfrom-id: b")
     assert snapshot(catalog) == before
 
 
-def test_a_declared_agent_comes_first(eval_: Mail, catalog: Path) -> None:
-    """A name that an agent answers to is that agent, not the mailbox; an exact id never is the mailbox."""
-    eval_.add_agent("g.judge")
-    eval_.send(ALICE, "judge", "x")
+def test_a_declared_agent_comes_first(external: Mail, catalog: Path) -> None:
+    """An agent takes precedence over a mailbox of the same name, and an id never matches the mailbox."""
+    external.add_agent("g.judge")
+    external.send(ALICE, "judge", "x")
 
-    assert len(eval_.ls("g.judge")) == 1
+    assert len(external.ls("g.judge")) == 1
     assert list((catalog / "judge" / "inbox").iterdir()) == []
     with pytest.raises(NotFound):
-        eval_.send(ALICE, AgentId("judge"), "x")
+        external.send(ALICE, AgentId("judge"), "x")
 
 
 @pytest.mark.parametrize("name", ["agents", "../elsewhere", "a/b", ".st2", "", "nowhere", "file"])
-def test_a_mailbox_that_is_none(mail: Mail, catalog: Path, name: str) -> None:
-    """What is no folder of its own with an inbox is refused, and is made by nobody."""
+def test_invalid_mailbox_is_rejected(mail: Mail, catalog: Path, name: str) -> None:
+    """The mailbox must be an existing directory of its own with an inbox. It is never created."""
     (catalog / "file").write_bytes(b"")
     before = snapshot(catalog)
-    with messages.open(catalog, external=name) as one, pytest.raises(REFUSALS):
-        one.ls(name)
+    with messages.open(catalog, external=name) as opened, pytest.raises(ERRORS):
+        opened.ls(name)
     assert snapshot(catalog) == before
 
 
-def test_without_the_capability_there_is_no_mailbox(mail: Mail, catalog: Path) -> None:
-    """The folder alone is no mailbox."""
+def test_mailbox_must_be_enabled(mail: Mail, catalog: Path) -> None:
+    """A directory is not a mailbox unless the catalog is opened with `external`."""
     (catalog / "judge" / "inbox").mkdir(parents=True)
 
     with pytest.raises(NotFound):

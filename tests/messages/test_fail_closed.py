@@ -1,6 +1,6 @@
-"""Whatever is missing, extra, substituted, corrupt or unreadable in a ledger refuses it, each for its reason.
+"""A ledger with missing, extra, substituted, corrupt or unreadable files is rejected.
 
-The damages are in `damages.py`.
+The damage cases are defined in `damage_cases.py`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from tests.messages.ground import ALICE, BOB, Sent, load, run, snapshot
 
 @pytest.fixture
 def ledger(mail: Mail, alice: Sent, world: World) -> Sent:
-    """Alice's ledger with three rows, the second of them keyed."""
+    """Give Alice a ledger with three rows, the second with an idempotency key."""
     for number, key in enumerate((None, "k", None)):
         mail.send(ALICE, BOB, f"message {number}", idempotency_key=key)
         world.pass_seconds(1)
@@ -49,8 +49,8 @@ ALL = [
 
 
 @pytest.mark.parametrize(("damage", "why"), ALL)
-def test_a_damaged_ledger_is_refused(mail: Mail, ledger: Sent, damage: Damage, why: str) -> None:
-    """The read refuses for that reason, says so again, and changes nothing; verification reports the same."""
+def test_damaged_ledger_is_rejected(mail: Mail, ledger: Sent, damage: Damage, why: str) -> None:
+    """Reads fail repeatedly with the expected error and change nothing. Verification also fails."""
     damage(ledger)
     before = snapshot(ledger.path)
 
@@ -65,8 +65,8 @@ def test_a_damaged_ledger_is_refused(mail: Mail, ledger: Sent, damage: Damage, w
 
 
 @pytest.mark.parametrize("upto", ["active", "row", "node"])
-def test_what_is_in_flight_explains_itself(mail: Mail, ledger: Sent, upto: str) -> None:
-    """The row and the node of the publication in flight are explained by it, and are not listed."""
+def test_in_flight_message_is_not_damage(mail: Mail, ledger: Sent, upto: str) -> None:
+    """The row and node of an in-flight message are accepted but not listed."""
     in_flight(ledger, upto=upto)
     answer = mail.sent(ALICE)
 
@@ -85,10 +85,10 @@ def test_what_is_in_flight_explains_itself(mail: Mail, ledger: Sent, upto: str) 
         (lambda s, n: s.put("messages/1800000009999-aaaaaa.md.json", b""), "unexplained sent record"),
     ],
 )  # fmt: skip
-def test_only_its_own_row_and_node_are_explained(
+def test_in_flight_message_does_not_hide_damage(
     mail: Mail, ledger: Sent, damage: Callable[[Sent, dict[str, object]], object], why: str
 ) -> None:
-    """Beside what is in flight, another node, another row, or the lack of the pointer is still refused."""
+    """An unrelated node or row, or a missing active marker, is still rejected."""
     following = in_flight(ledger, upto="row")
     damage(ledger, following)
 
@@ -98,15 +98,16 @@ def test_only_its_own_row_and_node_are_explained(
 
 @pytest.mark.parametrize("name", ["pending", "messages", "commits", "keys", "."])
 def test_temporary_files_are_invisible(mail: Mail, ledger: Sent, name: str) -> None:
-    """A temporary file in any folder, whatever it holds, is no part of the ledger."""
+    """Temporary files in any ledger directory are ignored."""
     (ledger.path / name / ".message.tmp-1-2").write_bytes(b"half")
 
     assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_the_pending_record_of_the_newest_row_is_only_to_be_removed(mail: Mail, ledger: Sent) -> None:
-    """It covers everything already; the read leaves it, also without the key's receipt; the next send takes
-    it away and writes the receipt.
+def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: Sent) -> None:
+    """A pending record for a committed row does not make coverage partial.
+
+    Reads leave it in place. The next send removes it and writes the missing receipt.
     """
     mail.send(ALICE, BOB, "keyed", idempotency_key="last")
     newest = load(row(ledger, 3))
@@ -139,13 +140,13 @@ def test_the_pending_record_of_the_newest_row_is_only_to_be_removed(mail: Mail, 
         (INTENTS["with the pointer to another"][0], "differs"),
     ],
 )  # fmt: skip
-def test_a_send_refuses_what_it_would_build_on(
+def test_send_rejects_damage_at_the_tip(
     mail: Mail, ledger: Sent, bob: Sent, damage: Damage, why: str
 ) -> None:
-    """Damage at the end where a send would go on refuses it, and nothing is delivered."""
+    """Damage to the newest part of the ledger fails a send, and nothing is delivered."""
     damage(ledger)
     before, copies = snapshot(ledger.path), bob.inbox()
-    if "unexplained" in why:  # a send looks at the end alone; the read after it tells
+    if "unexplained" in why:  # a send checks only the tip, so the next read finds this damage
         mail.send(ALICE, BOB, "on a head that was put back")
         with pytest.raises(LedgerDamaged, match=why):
             mail.sent(ALICE)
@@ -169,8 +170,8 @@ main.main(["message", "sent", "h.alice"])
 
 
 @pytest.mark.parametrize("place", ["lock", "row", "head", "folder", "home"])
-def test_what_may_not_be_read_is_no_empty_list(mail: Mail, ledger: Sent, place: str, catalog: Path) -> None:
-    """Without the right to read, another user's command fails with an error, and prints no list."""
+def test_permission_error_is_not_an_empty_list(mail: Mail, ledger: Sent, place: str, catalog: Path) -> None:
+    """Without read permission, the command fails and prints no list."""
     path = {
         "lock": ledger.path / ".lock",
         "row": row(ledger),
@@ -190,8 +191,8 @@ def test_what_may_not_be_read_is_no_empty_list(mail: Mail, ledger: Sent, place: 
 
 
 @pytest.mark.parametrize("make", [Path.mkdir, os.mkfifo, lambda path: path.symlink_to("elsewhere")])
-def test_a_lock_that_is_none(mail: Mail, ledger: Sent, make: Callable[[Path], object]) -> None:
-    """A directory, a pipe or a link in the lock's place refuses reading and sending."""
+def test_lock_must_be_a_regular_file(mail: Mail, ledger: Sent, make: Callable[[Path], object]) -> None:
+    """A directory, pipe or symlink at the lock's path fails both reads and sends."""
     instead(ledger.path / ".lock", make)
 
     with pytest.raises(LedgerDamaged):

@@ -1,4 +1,4 @@
-"""The room stands apart: no database, no server, and its steps are the table's."""
+"""The messages package imports no database or server, and its steps match the state table."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from tessera.core.states import NEW, PUBLICATION, PUBLISHED
 from tessera.messages import publish
 from tests.messages.test_crashes import POINTS
 
-FOREIGN = ["apsw", "sqlite3", "psycopg", "uvicorn", "starlette", "httpx", "mcp", "rich",
+FORBIDDEN_MODULES = ["apsw", "sqlite3", "psycopg", "uvicorn", "starlette", "httpx", "mcp", "rich",
            "tessera.app", "tessera.library", "tessera.storage", "tessera.verbs"]  # fmt: skip
 
 
-def test_the_room_loads_no_database_and_no_server() -> None:
-    """Importing it, and sending with it, loads no driver, no server and nothing of the queue."""
+def test_sending_imports_no_database_or_server() -> None:
+    """Sending a message imports no database driver, server or queue module."""
     code = f"""
 import sys, tempfile
 from tessera import messages
@@ -24,13 +24,13 @@ with messages.open(tempfile.mkdtemp() + "/c") as mail:
         mail.add_agent(name)
     mail.send("h.a", "h.b", "x")
     assert len(mail.sent("h.a").messages) == 1
-assert not [name for name in {FOREIGN} if name in sys.modules], sorted(sys.modules)
+assert not [name for name in {FORBIDDEN_MODULES} if name in sys.modules], sorted(sys.modules)
 """
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_its_help_loads_no_more_than_click() -> None:
-    """`tessera message --help` loads the table of its commands, and none of them."""
+def test_help_imports_no_commands() -> None:
+    """`tessera message --help` loads only the command table."""
     code = """
 import sys
 from tessera.cli.main import main
@@ -44,16 +44,16 @@ assert not {"tessera.messages", "tessera.cli.message.options", "msgspec", "json"
     subprocess.run([sys.executable, "-c", code], check=True, env=plain, stdout=subprocess.DEVNULL)
 
 
-def test_the_steps_are_the_tables() -> None:
-    """Every step is a transition of the table, and the way from a new message to a published one is whole."""
+def test_publish_steps_match_the_state_table() -> None:
+    """Every step is a transition in the table, and the steps lead from new to published."""
     steps = {(before, after) for before, (_, after) in publish.STEPS.items()}
-    state, way = NEW, []
+    state, visited = NEW, []
     while state != PUBLISHED:
         state = publish.STEPS[state][1]
-        way.append(state)
+        visited.append(state)
 
     assert steps == {pair for pair in PUBLICATION if pair[1] != "abandoned"}
-    assert len(way) == len(steps)
+    assert len(visited) == len(steps)
     assert POINTS == [
         "message.coverage",
         "message.pending",

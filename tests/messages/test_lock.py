@@ -1,4 +1,4 @@
-"""The lock of a ledger: one writer or many readers, gone with its holder, never waited for without end."""
+"""The ledger lock: one writer or many readers, released on exit, with a bounded wait."""
 
 from __future__ import annotations
 
@@ -54,21 +54,23 @@ def hold():
         process.communicate()
 
 
-def test_a_held_lock_is_named_after_a_while(mail: Mail, alice: Sent, bob: Sent, hold) -> None:
-    """A writer that never ends refuses reads and sends after a time, with its process id; then nothing has
-    changed.
-    """
+def test_lock_timeout_names_the_holder(mail: Mail, alice: Sent, bob: Sent, hold) -> None:
+    """Reads and sends time out with the holder's pid and change nothing."""
     mail.send(ALICE, BOB, "one")
     holder = hold(alice.path / ".lock", fcntl.LOCK_EX)
-    for act in (lambda: mail.sent(ALICE), lambda: mail.send(ALICE, BOB, "two"), lambda: mail.abandon(ALICE)):
-        with pytest.raises(Unavailable, match=rf"process {holder.pid} holds the lock .*\.lock") as refusal:
-            act()
-        assert refusal.value.definite
+    for operation in (
+        lambda: mail.sent(ALICE),
+        lambda: mail.send(ALICE, BOB, "two"),
+        lambda: mail.abandon(ALICE),
+    ):
+        with pytest.raises(Unavailable, match=rf"process {holder.pid} holds the lock .*\.lock") as raised:
+            operation()
+        assert raised.value.definite
     assert len(bob.inbox()) == 1
 
 
-def test_readers_share_it_and_hold_up_writers(mail: Mail, alice: Sent, hold) -> None:
-    """Beside a reader another one reads, and a writer waits."""
+def test_readers_share_the_lock_and_block_writers(mail: Mail, alice: Sent, hold) -> None:
+    """A shared lock admits another reader but not a writer."""
     mail.send(ALICE, BOB, "one")
     hold(alice.path / ".lock", fcntl.LOCK_SH)
 
@@ -77,8 +79,8 @@ def test_readers_share_it_and_hold_up_writers(mail: Mail, alice: Sent, hold) -> 
         mail.send(ALICE, BOB, "two")
 
 
-def test_it_goes_with_its_holder(mail: Mail, alice: Sent, hold) -> None:
-    """After the holder is killed the next send goes out."""
+def test_lock_is_released_when_its_holder_dies(mail: Mail, alice: Sent, hold) -> None:
+    """A send succeeds after the holder is killed."""
     mail.send(ALICE, BOB, "one")
     holder = hold(alice.path / ".lock", fcntl.LOCK_EX)
     holder.send_signal(signal.SIGKILL)
@@ -88,17 +90,17 @@ def test_it_goes_with_its_holder(mail: Mail, alice: Sent, hold) -> None:
 
 
 def test_signals_do_not_end_the_wait(mail: Mail, catalog: Path, alice: Sent, hold) -> None:
-    """Signals that arrive while a send waits for the lock change nothing: it goes out when that is free."""
+    """A send that is interrupted by signals keeps waiting and succeeds once the lock is free."""
     mail.send(ALICE, BOB, "one")
     holder = hold(alice.path / ".lock", fcntl.LOCK_EX)
-    rung = []
+    alarms = []
 
-    def ring(*_: object) -> None:
-        rung.append(1)
-        if len(rung) == 5:
+    def on_alarm(*_: object) -> None:
+        alarms.append(1)
+        if len(alarms) == 5:
             holder.kill()
 
-    before = signal.signal(signal.SIGALRM, ring)
+    before = signal.signal(signal.SIGALRM, on_alarm)
     signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
     try:
         with messages.open(catalog, runtime=real_runtime()) as waiting:
@@ -106,11 +108,11 @@ def test_signals_do_not_end_the_wait(mail: Mail, catalog: Path, alice: Sent, hol
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
-    assert len(rung) >= 5
+    assert len(alarms) >= 5
 
 
-def test_a_lock_that_was_replaced_counts_as_the_new_one(mail: Mail, alice: Sent, hold) -> None:
-    """Somebody removed the lock's file while it was held: whoever comes makes a new one and holds that."""
+def test_deleted_lock_file_is_recreated(mail: Mail, alice: Sent, hold) -> None:
+    """If a held lock file is deleted, the next sender creates and locks a new one."""
     mail.send(ALICE, BOB, "one")
     hold(alice.path / ".lock", fcntl.LOCK_EX)
     os.unlink(alice.path / ".lock")
@@ -119,10 +121,10 @@ def test_a_lock_that_was_replaced_counts_as_the_new_one(mail: Mail, alice: Sent,
     assert (alice.path / ".lock").exists()
 
 
-def test_a_lock_that_is_replaced_during_the_wait(
+def test_waiter_follows_a_replaced_lock_file(
     mail: Mail, alice: Sent, catalog: Path, world: World, hold
 ) -> None:
-    """The file somebody waits for is put aside, and another process holds the new one: that counts."""
+    """If the lock file is replaced during the wait, the sender waits for the new file's holder."""
     mail.send(ALICE, BOB, "one")
     path = alice.path / ".lock"
     first = hold(path, fcntl.LOCK_EX)
@@ -138,31 +140,31 @@ def test_a_lock_that_is_replaced_during_the_wait(
         world.pass_seconds(seconds)
 
     runtime = replace(world.runtime(), sleep=sleep)
-    with messages.open(catalog, runtime=runtime) as waiting, pytest.raises(Unavailable) as refusal:
+    with messages.open(catalog, runtime=runtime) as waiting, pytest.raises(Unavailable) as raised:
         waiting.send(ALICE, BOB, "two")
 
-    assert f"process {second[0].pid} holds" in refusal.value.detail
+    assert f"process {second[0].pid} holds" in raised.value.detail
 
 
-class Meanwhile(Noted):
-    """A disk on which something happens right after a ledger's head was opened for the first time."""
+class AfterHeadOpened(Noted):
+    """An `os` replacement that runs a callback after a ledger's head is first opened."""
 
-    def __init__(self, act: Callable[[], object]) -> None:
+    def __init__(self, callback: Callable[[], object]) -> None:
         super().__init__()
-        self.act: Callable[[], object] | None = act
+        self.callback: Callable[[], object] | None = callback
 
     def open(self, name: str, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
         fd = super().open(name, flags, mode, dir_fd=dir_fd)
-        if name == "index.json" and self.act is not None:
-            act, self.act = self.act, None
-            act()
+        if name == "index.json" and self.callback is not None:
+            callback, self.callback = self.callback, None
+            callback()
         return fd
 
 
-def test_a_writer_that_comes_while_nobody_holds_the_lock(
+def test_unlocked_reader_retries_after_a_concurrent_write(
     mail: Mail, alice: Sent, catalog: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A reader that began without a lock meets a writer's new row, and reads again under the lock."""
+    """A reader that started without a lock file and sees a new row reads again under the lock."""
     mail.send(ALICE, BOB, "one")
     os.unlink(alice.path / ".lock")
 
@@ -170,7 +172,7 @@ def test_a_writer_that_comes_while_nobody_holds_the_lock(
         with messages.open(catalog) as writer:
             writer.send(ALICE, BOB, "two")
 
-    monkeypatch.setattr(directories, "os", Meanwhile(second))
+    monkeypatch.setattr(directories, "os", AfterHeadOpened(second))
     with messages.open(catalog) as reader:
         answer = reader.sent(ALICE)
 
@@ -179,7 +181,7 @@ def test_a_writer_that_comes_while_nobody_holds_the_lock(
 
 
 def test_a_ledger_without_lock_is_read_without_one(mail: Mail, alice: Sent) -> None:
-    """A copy of a ledger without the lock's file is read, and the file is not made."""
+    """A ledger without a lock file can be read, and reading does not create one."""
     mail.send(ALICE, BOB, "one")
     os.unlink(alice.path / ".lock")
 

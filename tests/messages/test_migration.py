@@ -1,4 +1,4 @@
-"""From identities to ids: what migration gives, what it records, and who an old row then means."""
+"""Migration from legacy identities to ids, its collision metadata, and attribution of old rows."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ OLD = "1700000000000-aaaaaa.md"
 
 
 @pytest.fixture
-def old(mail: Mail, catalog: Path) -> Mail:
-    """A catalog with agents from before ids: `h.old`, and `h.twin`, once live and once retired."""
+def legacy(mail: Mail, catalog: Path) -> Mail:
+    """Add agents without ids: `h.old`, and both a live and a retired `h.twin`."""
     declare(catalog, "h/old", host="h", identity="old")
     declare(catalog, "h/twin", host="h", identity="twin")
     declare(catalog, "h/twin~1", host="h", identity="twin", retired=True)
     return mail
 
 
-def give(catalog: Path, name: str, document: object) -> None:
+def write_document(catalog: Path, name: str, document: object) -> None:
     path = catalog / name
     path.parent.mkdir(exist_ok=True)
     path.write_bytes(document if isinstance(document, bytes) else json.dumps(document).encode())
@@ -57,7 +57,7 @@ def form_b(reassigned: str) -> dict[str, object]:
 
 
 def old_row(sent: Sent, from_: str, to: str, key: str | None = None, body: str = "old\n") -> None:
-    """A whole ledger of version 1 with one row."""
+    """Write a complete version 1 ledger with one row."""
     lines = f"idempotency-key: {key}\n" if key else ""
     row = {
         "version": 1,
@@ -82,142 +82,141 @@ def old_row(sent: Sent, from_: str, to: str, key: str | None = None, body: str =
         sent.put(f"keys/{sha(canonical([to, key]))}.json", receipt)
 
 
-def test_who_gets_what(old: Mail, catalog: Path) -> None:
-    """The bytes by which an agent was known become its id; where a live one keeps them, the retired one gets
-    a new id, recorded. A second run changes nothing.
+def test_migration_assigns_ids(legacy: Mail, catalog: Path) -> None:
+    """An agent's identity becomes its id, except that a retired duplicate gets a new, recorded id.
+
+    A second run changes nothing.
     """
-    changed = {one.folder: one.agent.id for one in old.migrate_ids()}
+    changed = {subject.folder: subject.agent.id for subject in legacy.migrate_ids()}
     new = changed["twin~1"]
 
     assert (changed["old"], changed["twin"]) == ("h.old", "h.twin")
     assert new not in (None, "h.twin")
     assert load(catalog / FORM_A) == form_a(str(new))
     before = snapshot(catalog)
-    assert old.migrate_ids() == []
+    assert legacy.migrate_ids() == []
     assert snapshot(catalog) == before
 
 
 @pytest.mark.parametrize("point", ["message.collisions"])
-def test_a_migration_that_died_goes_on_with_the_recorded_ids(
-    old: Mail, catalog: Path, world: World, point: str
+def test_interrupted_migration_reuses_the_recorded_ids(
+    legacy: Mail, catalog: Path, world: World, point: str
 ) -> None:
-    """The collision is recorded before any agent changes, and the next run gives the id that was recorded."""
-    with messages.open(catalog, runtime=mortal(world, point)) as one, pytest.raises(Death):
-        one.migrate_ids()
+    """The collision is recorded before any agent changes, and the next run uses the recorded id."""
+    with messages.open(catalog, runtime=mortal(world, point)) as sender, pytest.raises(Death):
+        sender.migrate_ids()
     (recorded,) = load(catalog / FORM_A)["entries"][0]["reassigned"]
     with pytest.raises(AmbiguousAgent):
-        old.find(AgentId("h.twin"))
+        legacy.find(AgentId("h.twin"))
 
-    assert {one.agent.id for one in old.migrate_ids()} == {"h.old", "h.twin", recorded}
+    assert {sender.agent.id for sender in legacy.migrate_ids()} == {"h.old", "h.twin", recorded}
 
 
-def test_nobody_guesses_who_keeps_an_id(old: Mail, catalog: Path) -> None:
-    """Two live agents of one identity, or a live one whose bytes are another's id, stop it unwritten."""
+def test_ambiguous_migration_is_rejected(legacy: Mail, catalog: Path) -> None:
+    """Two live agents with one identity, an id clash or an unreadable agent stops the migration."""
     declare(catalog, "h/twin~2", host="h", identity="twin")
     before = snapshot(catalog)
     with pytest.raises(AmbiguousAgent, match=r"which agent keeps the id 'h\.twin'"):
-        old.migrate_ids()
+        legacy.migrate_ids()
     assert snapshot(catalog) == before
     (catalog / "agents/h/twin~2/agent.json").write_text('{"host":"g","identity":"x","id":"h.old"}')
     with pytest.raises(AmbiguousAgent, match=r"which agent keeps the id 'h\.old'"):
-        old.migrate_ids()
+        legacy.migrate_ids()
     (catalog / "agents/h/twin~2/agent.json").write_text("{")
     with pytest.raises(LedgerDamaged, match="while an agent is unreadable"):
-        old.migrate_ids()
+        legacy.migrate_ids()
 
 
-def test_nobody_sends_without_an_id(old: Mail) -> None:
-    """Before the migration an old agent can be read, but neither sends nor gets anything."""
-    assert old.sent("h.old").messages == []
+def test_agent_without_an_id_cannot_send_or_receive(legacy: Mail) -> None:
+    """An unmigrated agent's history can be read, but it cannot send or receive."""
+    assert legacy.sent("h.old").messages == []
     for sender, to in (("h.old", ALICE), (ALICE, "h.old")):
         with pytest.raises(InvalidState, match="run `tessera message migrate-ids`"):
-            old.send(sender, to, "x")
+            legacy.send(sender, to, "x")
 
 
-def test_old_rows_stay_and_go_on(old: Mail, catalog: Path) -> None:
-    """A ledger of version 1 is read, answered from under its keys, and goes on in version 2."""
+def test_version_1_ledger_stays_usable(legacy: Mail, catalog: Path) -> None:
+    """A version 1 ledger is readable, honours its idempotency keys, and gets version 2 rows appended."""
     sent = Sent(catalog, "h.old")
     old_row(sent, "h.old", "h.uncontested", key="k")
     declare(catalog, "h/uncontested", host="h", identity="uncontested")
-    old.migrate_ids()
+    legacy.migrate_ids()
     before = snapshot(sent.path)
 
-    assert old.send("h.old", "h.uncontested", "old", idempotency_key="k") == OLD
+    assert legacy.send("h.old", "h.uncontested", "old", idempotency_key="k") == OLD
     assert {name: content for name, content in snapshot(sent.path).items() if name != ".lock"} == before
     with pytest.raises(IdempotencyConflict):
-        old.send("h.old", "h.uncontested", "new", idempotency_key="k")
-    second = old.send("h.old", "h.uncontested", "new")
-    answer = old.sent("h.old")
+        legacy.send("h.old", "h.uncontested", "new", idempotency_key="k")
+    second = legacy.send("h.old", "h.uncontested", "new")
+    answer = legacy.sent("h.old")
     assert [row.filename for row in answer.messages] == [OLD, second]
     assert [row.to for row in answer.messages] == ["h.uncontested"] * 2
     assert answer.messages[0].to_kind is messages.mail.UNSET
     assert [load(path)["version"] for path in sorted(sent.folder("messages").iterdir())] == [1, 2]
-    assert [report.ok for report in old.verify("h.old")] == [True]
+    assert [report.ok for report in legacy.verify("h.old")] == [True]
 
 
 @pytest.mark.parametrize("form", ["a", "b", "both"])
-def test_whom_a_contested_identity_means(old: Mail, catalog: Path, form: str) -> None:
-    """In an old row it is the row's owner, if it stands for the owner; else it is an address of the past,
-    shown as such, and nobody's id.
-    """
-    (new,) = [one.agent.id for one in old.migrate_ids() if one.folder == "twin~1"]
+def test_contested_identity_is_a_historical_address(legacy: Mail, catalog: Path, form: str) -> None:
+    """In an old row, a contested sender is the ledger's owner, and a contested recipient has no id."""
+    (new,) = [subject.agent.id for subject in legacy.migrate_ids() if subject.folder == "twin~1"]
     if form in ("b", "both"):
-        give(catalog, FORM_B, form_b(str(new)))
+        write_document(catalog, FORM_B, form_b(str(new)))
     if form == "b":
         (catalog / FORM_A).unlink()
     old_row(Sent(catalog, "h.old"), "h.old", "h.twin")
     old_row(Sent(catalog, "h.twin~1"), "h.twin", "h.old")
 
-    (row,) = old.sent("h.old").messages
+    (row,) = legacy.sent("h.old").messages
     assert (row.to, row.to_address) == ("h.twin (historical address)", "h.twin")
-    assert old.sent("h.old", to="h.twin").messages == []
-    assert [report.ok for report in old.verify(AgentId(str(new)))] == [True]
-    assert [report.ok for report in old.verify("h.twin")] == [True]
+    assert legacy.sent("h.old", to="h.twin").messages == []
+    assert [report.ok for report in legacy.verify(AgentId(str(new)))] == [True]
+    assert [report.ok for report in legacy.verify("h.twin")] == [True]
 
 
-def test_a_reply_to_a_contested_identity_is_refused(old: Mail, catalog: Path) -> None:
-    """The keeper is not written to in the retired agent's stead; an uncontested old sender is."""
-    old.migrate_ids()
+def test_reply_to_a_contested_identity_is_rejected(legacy: Mail, catalog: Path) -> None:
+    """A reply never goes to the agent that kept a contested id. Uncontested old senders get replies."""
+    legacy.migrate_ids()
     inbox = catalog / "agents/h/alice/resources/inbox"
     (inbox / OLD).write_text("---\nfrom: h.twin\n---\nx\n")
     (inbox / OLD.replace("aaaaaa", "bbbbbb")).write_text("---\nfrom: h.old\nsubject: S\n---\nx\n")
     (inbox / OLD.replace("aaaaaa", "cccccc")).write_text("nobody\n")
 
     with pytest.raises(Unattributed, match="historical address with no attributable agent"):
-        old.reply(ALICE, OLD, "y")
+        legacy.reply(ALICE, OLD, "y")
     with pytest.raises(Unattributed, match="has no `from`"):
-        old.reply(ALICE, OLD.replace("aaaaaa", "cccccc"), "y")
-    old.reply(ALICE, OLD.replace("aaaaaa", "bbbbbb"), "y")
-    assert [row.subject for row in old.ls("h.old")] == ["re: S"]
+        legacy.reply(ALICE, OLD.replace("aaaaaa", "cccccc"), "y")
+    legacy.reply(ALICE, OLD.replace("aaaaaa", "bbbbbb"), "y")
+    assert [row.subject for row in legacy.ls("h.old")] == ["re: S"]
 
 
-def test_a_key_of_a_contested_recipient_is_not_the_keepers(old: Mail, catalog: Path) -> None:
-    """A retry to the keeper under the key of an old row that may have meant the other one is a conflict."""
+def test_key_for_a_contested_recipient_conflicts(legacy: Mail, catalog: Path) -> None:
+    """Reusing the key of an old row conflicts if that row may have been meant for the other agent."""
     old_row(Sent(catalog, "h.old"), "h.old", "h.twin", key="k")
-    old.migrate_ids()
+    legacy.migrate_ids()
 
     with pytest.raises(IdempotencyConflict):
-        old.send("h.old", "h.twin", "old", idempotency_key="k")
+        legacy.send("h.old", "h.twin", "old", idempotency_key="k")
 
 
-def test_an_old_message_in_flight_to_a_contested_identity_is_stuck(old: Mail, catalog: Path) -> None:
-    """Recovery does not deliver to the keeper what may have been meant for the other one."""
+def test_an_old_message_in_flight_to_a_contested_identity_is_stuck(legacy: Mail, catalog: Path) -> None:
+    """Recovery does not deliver a message that may have been meant for the other agent."""
     sent = Sent(catalog, "h.old")
     old_row(sent, "h.old", "h.other")
-    old.migrate_ids()
+    legacy.migrate_ids()
     record = {**sent.rows()[0], "filename": OLD.replace("aaaaaa", "bbbbbb"), "to": "h.twin"}
     sent.put_pending(record)
 
     with pytest.raises(PendingStuck, match="a legacy bus identity that a migration reassigned"):
-        old.send("h.old", ALICE, "x")
+        legacy.send("h.old", ALICE, "x")
     assert Sent(catalog, "h.twin").inbox() == []
 
 
-def test_endpoints_that_are_no_agents(old: Mail, catalog: Path) -> None:
-    """A principal's or external address is shown as it stands, contested or not, and gets no delivery."""
-    give(catalog, FORM_A, form_a("id-1"))
+def test_principal_address_is_shown_but_not_delivered_to(legacy: Mail, catalog: Path) -> None:
+    """A principal's address is shown unchanged, even if contested, and recovery does not deliver to it."""
+    write_document(catalog, FORM_A, form_a("id-1"))
     sent = Sent(catalog, ALICE)
-    old.send(ALICE, "h.bob", "x")
+    legacy.send(ALICE, "h.bob", "x")
     (row,) = sent.rows()
     record = {**row, "to": "h.twin", "toKind": "principal"}
     del record["toAddress"]
@@ -226,11 +225,11 @@ def test_endpoints_that_are_no_agents(old: Mail, catalog: Path) -> None:
     (sent.folder("commits") / f"{sent.head()['tip']}.json").unlink()
     sent.put_head(tip=tip)
 
-    (shown,) = old.sent(ALICE).messages
+    (shown,) = legacy.sent(ALICE).messages
     assert (shown.to, shown.to_kind, shown.to_address) == ("h.twin", "principal", messages.mail.UNSET)
     sent.put_pending({**record, "filename": OLD})
     with pytest.raises(PendingStuck, match="is a principal address"):
-        old.send(ALICE, "h.bob", "y")
+        legacy.send(ALICE, "h.bob", "y")
 
 
 @pytest.mark.parametrize(
@@ -247,29 +246,31 @@ def test_endpoints_that_are_no_agents(old: Mail, catalog: Path) -> None:
         (FORM_B, b'{"schema":"st2.agent-id-migration.v1","schema":"st2.agent-id-migration.v1"}'),
     ],
 )  # fmt: skip
-def test_metadata_that_cannot_be_read_is_never_empty(
-    old: Mail, catalog: Path, name: str, document: object
-) -> None:
-    """Corrupt, unknown or contradictory collision metadata refuses reading and sending."""
-    give(catalog, name, document)
+def test_unreadable_metadata_is_an_error(legacy: Mail, catalog: Path, name: str, document: object) -> None:
+    """Corrupt, unknown or contradictory collision metadata fails reads, sends and migration."""
+    write_document(catalog, name, document)
 
-    for act in (lambda: old.sent(ALICE), lambda: old.send(ALICE, "h.bob", "x"), old.migrate_ids):
+    for operation in (
+        lambda: legacy.sent(ALICE),
+        lambda: legacy.send(ALICE, "h.bob", "x"),
+        legacy.migrate_ids,
+    ):
         with pytest.raises(LedgerDamaged, match=r"collision metadata|reading .*json"):
-            act()
+            operation()
 
 
-def test_a_link_to_metadata_is_refused(old: Mail, catalog: Path, tmp_path: Path) -> None:
-    """A link in the metadata's place is not followed."""
-    give(tmp_path, "elsewhere/x.json", form_a("id-1"))
+def test_symlinked_metadata_is_rejected(legacy: Mail, catalog: Path, tmp_path: Path) -> None:
+    """A symlink at the metadata's path is not followed."""
+    write_document(tmp_path, "elsewhere/x.json", form_a("id-1"))
     (catalog / ".st2").mkdir()
     (catalog / FORM_A).symlink_to(tmp_path / "elsewhere/x.json")
 
     with pytest.raises(LedgerDamaged, match="Too many levels"):
-        old.sent(ALICE)
+        legacy.sent(ALICE)
 
 
-def test_no_collision_is_no_metadata(mail: Mail, catalog: Path) -> None:
-    """Without a collision, migration writes no metadata; without metadata nothing is contested."""
+def test_no_metadata_is_written_without_a_collision(mail: Mail, catalog: Path) -> None:
+    """A migration without collisions writes no metadata, and no identity is then contested."""
     declare(catalog, "h/old", host="h", identity="old")
     mail.migrate_ids()
 

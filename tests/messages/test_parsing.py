@@ -1,4 +1,4 @@
-"""Documents are parsed strictly: what is not exactly one is refused, and nothing is half accepted."""
+"""Strict parsing of ledger documents."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ V1, V2 = TEXTS["record-v1"], TEXTS["record-v2-seed-example"]
 HEAD, NODE, ACTIVE = TEXTS["head-empty"], TEXTS["commit-1-v1-row"], TEXTS["active-for-record-v1"]
 
 
-def refused(text: str | bytes, kind: type[Document] = Record) -> str:
-    """What the refusal says."""
+def parse_error(text: str | bytes, kind: type[Document] = Record) -> str:
+    """Parse an invalid document and return the error detail."""
     raw = text.encode() if isinstance(text, str) else text
-    with pytest.raises(LedgerDamaged) as refusal:
+    with pytest.raises(LedgerDamaged) as raised:
         ledger_documents.parse(kind, raw, "the file")
-    return refusal.value.detail
+    return raised.value.detail
 
 
 @pytest.mark.parametrize(
@@ -67,9 +67,9 @@ def refused(text: str | bytes, kind: type[Document] = Record) -> str:
         (V1.replace("1786550000123-abc123.md", "1786550000123-abc123.md\\n"), "invalid sent record filename"),
     ],
 )  # fmt: skip
-def test_what_is_no_record(text: str | bytes, why: str) -> None:
-    """A record that is not exactly one is refused, for its own reason."""
-    assert why in refused(text)
+def test_invalid_record_is_rejected(text: str | bytes, why: str) -> None:
+    """Each malformed record is rejected with the expected error."""
+    assert why in parse_error(text)
 
 
 @pytest.mark.parametrize(
@@ -89,13 +89,13 @@ def test_what_is_no_record(text: str | bytes, why: str) -> None:
         (ACTIVE.replace('"recordDigest":"4', '"recordDigest":"'), Active, "invalid active sent"),
     ],
 )  # fmt: skip
-def test_what_is_no_other_document(text: str, kind: type[Document], why: str) -> None:
-    """The same for head, node and pointer: a version, a range or a name that is none."""
-    assert why in refused(text, kind)
+def test_invalid_head_node_or_marker_is_rejected(text: str, kind: type[Document], why: str) -> None:
+    """Heads, nodes and active markers with an invalid version, count or name are rejected."""
+    assert why in parse_error(text, kind)
 
 
-def test_null_in_a_field_that_may_be_left_out_is_left_out() -> None:
-    """`"toAddress":null` is read like its absence, and does not change the digest."""
+def test_null_optional_field_equals_an_absent_one() -> None:
+    """`"toAddress":null` parses to the same record as an absent field."""
     without = V2.replace(',"toAddress":"dev4.fractal.chat"', "")
     with_null = V2.replace('"toAddress":"dev4.fractal.chat"', '"toAddress":null')
     parse = ledger_documents.parse
@@ -105,7 +105,7 @@ def test_null_in_a_field_that_may_be_left_out_is_left_out() -> None:
 
 @given(st.binary(max_size=400))
 def test_no_bytes_crash_a_parser(raw: bytes) -> None:
-    """Any bytes are a document or are refused, by every parser."""
+    """Every parser rejects arbitrary bytes with LedgerDamaged."""
     for kind in (
         Index,
         Active,
@@ -127,8 +127,8 @@ values = st.recursive(
 
 
 @given(st.sampled_from(sorted(TEXTS)), st.data())
-def test_a_document_with_one_value_changed_is_whole_or_refused(name: str, data: Any) -> None:
-    """Whatever stands in one field, or is added: what is accepted has exactly the values of the file."""
+def test_changed_value_is_preserved_or_rejected(name: str, data: Any) -> None:
+    """If a document with a changed or added field is accepted, it has exactly the file's values."""
     document = json.loads(TEXTS[name])
     key = data.draw(st.sampled_from([*document, "more"]))
     document[key] = data.draw(values)
@@ -143,8 +143,8 @@ def test_a_document_with_one_value_changed_is_whole_or_refused(name: str, data: 
 
 
 @given(st.sampled_from(sorted(TEXTS)), st.data())
-def test_a_document_with_one_byte_changed_keeps_its_meaning_or_its_digest_tells(name: str, data: Any) -> None:
-    """A flipped byte is refused, or shows in the digest."""
+def test_changed_byte_is_detected(name: str, data: Any) -> None:
+    """A changed byte is either rejected or changes the digest."""
     raw = bytearray(TEXTS[name].encode())
     place = data.draw(st.integers(0, len(raw) - 1))
     raw[place] = data.draw(st.integers(0, 255).filter(lambda byte: byte != raw[place]))

@@ -1,4 +1,4 @@
-"""The power goes between any two steps: no copy is unexplained, no head names what is lost."""
+"""Simulated power cuts: every delivered copy is recorded, and no head refers to lost data."""
 
 from __future__ import annotations
 
@@ -25,38 +25,38 @@ CUTS = 1_000 if LONG else 60
 
 @pytest.fixture(autouse=True)
 def _no_real_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The power is cut in the story alone: nothing here waits for the real disk."""
+    """Skip real syncs, since the power cuts are simulated."""
     monkeypatch.setattr(directories, "os", Noted())
 
 
-def story(mail: Mail, world: World, noted: Noted) -> None:
-    """Four sends, one of them a process that died first, an archiving, and what each was told."""
+def run_scenario(mail: Mail, world: World, noted: Noted) -> None:
+    """Run four sends, a crashed send and an archive, recording each acknowledged filename."""
 
-    def told(filename: str) -> None:
+    def acknowledge(filename: str) -> None:
         noted.notes.append(("answer", filename))
 
-    told(mail.send(ALICE, BOB, "one", idempotency_key="k"))
+    acknowledge(mail.send(ALICE, BOB, "one", idempotency_key="k"))
     dying = mortal(world, "message.node")
-    with messages.open(mail.catalog.path, runtime=dying) as one, pytest.raises(Death):
-        one.send(ALICE, BOB, "two")
-    told(mail.send(ALICE, BOB, "three", idempotency_key="l"))
+    with messages.open(mail.catalog.path, runtime=dying) as sender, pytest.raises(Death):
+        sender.send(ALICE, BOB, "two")
+    acknowledge(mail.send(ALICE, BOB, "three", idempotency_key="l"))
     first = mail.sent(ALICE).messages[0].filename
     mail.archive(BOB, first)
-    told(mail.send(ALICE, BOB, "four"))
-    told(mail.send(BOB, ALICE, "five"))
+    acknowledge(mail.send(ALICE, BOB, "four"))
+    acknowledge(mail.send(BOB, ALICE, "five"))
 
 
 def test_cut_anywhere(
     mail: Mail, catalog: Path, world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At each cut the ledgers read, hold every answered message, explain every copy; the next send works."""
+    """After any cut, the ledgers hold every acknowledged message and the next send succeeds."""
     before = tmp_path / "before"
     shutil.copytree(catalog, before)
     noted = Noted()
     with monkeypatch.context() as patch:
         patch.setattr(directories, "os", noted)
         with messages.open(catalog, runtime=world.runtime()) as observed:
-            story(observed, world, noted)
+            run_scenario(observed, world, noted)
     chance = random.Random(7)
     notes = [tuple(rebased(part, catalog, before) for part in note) for note in noted.notes]
     places = range(len(notes)) if LONG else sorted(chance.sample(range(len(notes)), CUTS))
@@ -65,12 +65,10 @@ def test_cut_anywhere(
 
 
 @pytest.mark.parametrize("is_first", [False, True])
-def test_cut_after_a_death(
+def test_cut_after_a_crash(
     mail: Mail, catalog: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_first: bool
 ) -> None:
-    """A process dies before it could sync what it wrote, the next one goes on from it, and the power goes:
-    what the second built on is as durable as what it built.
-    """
+    """A process that recovers a crashed sender's unsynced writes also makes them durable."""
     if not is_first:
         mail.send(ALICE, BOB, "the first makes the folders")
     before, chance = tmp_path / "before", random.Random(11)
@@ -78,7 +76,7 @@ def test_cut_after_a_death(
     for nth in range(1, 200, 1 if LONG or is_first else 3):
         dying, living = Noted(nth), Noted()
         for noted in (dying, living):
-            notes_of(noted, catalog, monkeypatch)
+            record_send(noted, catalog, monkeypatch)
         if dying.left > 0:
             break
         notes = [
@@ -91,20 +89,20 @@ def test_cut_after_a_death(
     assert nth > 40
 
 
-def test_cut_after_a_death_at_the_head(
+def test_cut_after_a_crash_at_the_head(
     mail: Mail, catalog: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The process dies between the head's new name and its sync: cleaning up begins with that sync."""
+    """After a crash between renaming and syncing the head, recovery syncs it before cleaning up."""
     mail.send(ALICE, BOB, "the first makes the folders")
     before, chance = tmp_path / "before", random.Random(13)
     shutil.copytree(catalog, before)
     rehearsal = Noted()
-    notes_of(rehearsal, catalog, monkeypatch)
+    record_send(rehearsal, catalog, monkeypatch)
     shutil.rmtree(catalog)
     shutil.copytree(before, catalog)
     dying, living = Noted(rehearsal.renamed_at + 1), Noted()
     for noted in (dying, living):
-        notes_of(noted, catalog, monkeypatch)
+        record_send(noted, catalog, monkeypatch)
     assert dying.notes[-1][0] == "rename"
     notes = [tuple(rebased(part, catalog, before) for part in note) for note in dying.notes + living.notes]
     for place in range(len(dying.notes), len(notes) + 1):
@@ -112,16 +110,18 @@ def test_cut_after_a_death_at_the_head(
             cut(before, notes[:place], tmp_path / "left", chance)
 
 
-def notes_of(noted: Noted, catalog: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a keyed send does to the disk, up to its end or its death."""
+def record_send(noted: Noted, catalog: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Record the disk operations of a keyed send until it completes or crashes."""
     with monkeypatch.context() as patch, suppress(Death):
         patch.setattr(directories, "os", noted)
         with messages.open(catalog) as observed:
             noted.notes.append(("answer", observed.send(ALICE, BOB, "hello", idempotency_key="k")))
 
 
-def test_cut_while_a_catalog_begins(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """From no catalog at all: an agent that was answered for is there after a cut, and so is its mail."""
+def test_cut_while_creating_the_catalog(
+    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Acknowledged agents and messages in a new catalog survive a cut."""
     live, before = tmp_path / "live", tmp_path / "before"
     live.mkdir()
     before.mkdir()
@@ -140,19 +140,19 @@ def test_cut_while_a_catalog_begins(world: World, tmp_path: Path, monkeypatch: p
             if note[0] != "answer":
                 power.play(note)
         power.leave(tmp_path / "left", chance)
-        answered = [note[1] for note in notes[:place] if note[0] == "answer"]
+        acknowledged = [note[1] for note in notes[:place] if note[0] == "answer"]
         with messages.open(tmp_path / "left" / "state" / "catalog") as mail:
-            for agent in answered[:2]:
+            for agent in acknowledged[:2]:
                 assert mail.find(messages.AgentId(agent))
-            if answered[2:]:
-                assert [row.filename for row in mail.sent(ALICE).messages] == answered[2:]
-                assert [row.filename for row in mail.ls(BOB)] == answered[2:]
+            if acknowledged[2:]:
+                assert [row.filename for row in mail.sent(ALICE).messages] == acknowledged[2:]
+                assert [row.filename for row in mail.ls(BOB)] == acknowledged[2:]
         shutil.rmtree(tmp_path / "left")
-    assert len(answered) == 3
+    assert len(acknowledged) == 3
 
 
 def cut(before: Path, notes: list[tuple[Any, ...]], left: Path, chance: random.Random) -> None:
-    """Cut the power after these notes, and look at what is left."""
+    """Simulate a power cut after these operations, and check the result."""
     power = Disk(before)
     for note in notes:
         if note[0] != "answer":
@@ -163,12 +163,12 @@ def cut(before: Path, notes: list[tuple[Any, ...]], left: Path, chance: random.R
 
 
 def rebased(part: Any, old: Path, new: Path) -> Any:
-    """A path of the story, told of the copy that was made before it."""
+    """Rewrite a recorded path so that it points into the copy of the catalog."""
     return part.replace(str(old), str(new), 1) if isinstance(part, str) else part
 
 
-def check(left: Path, answered: list[str]) -> None:
-    """What a cut left is sound, and goes on."""
+def check(left: Path, acknowledged: list[str]) -> None:
+    """Assert that a catalog is consistent and writable after a cut."""
     with messages.open(left) as mail:
         rows: set[str] = set()
         for sender, recipient in ((ALICE, BOB), (BOB, ALICE)):
@@ -178,17 +178,15 @@ def check(left: Path, answered: list[str]) -> None:
             known |= sent.pending_filenames()
             boxes = [*mail.ls(recipient), *mail.ls(recipient, archive=True)]
             assert {row.filename for row in boxes} <= known
-        assert {*answered} <= rows
+        assert {*acknowledged} <= rows
         for sender, recipient in ((ALICE, BOB), (BOB, ALICE)):
             mail.send(sender, recipient, "after the cut")
             assert isinstance(mail.sent(sender).coverage, Since)
         assert all(report.ok for report in mail.verify())
 
 
-def test_the_order_of_what_is_made_durable(
-    mail: Mail, monkeypatch: pytest.MonkeyPatch, catalog: Path
-) -> None:
-    """Every file is synced before it has its name, every name before the next step, in order."""
+def test_sync_order(mail: Mail, monkeypatch: pytest.MonkeyPatch, catalog: Path) -> None:
+    """Each file is synced before it is linked, and each directory before the next step."""
     mail.send(ALICE, BOB, "the first makes the folders")
     noted = Noted()
     with monkeypatch.context() as patch:
@@ -196,20 +194,22 @@ def test_the_order_of_what_is_made_durable(
         with messages.open(catalog) as observed:
             filename = observed.send(ALICE, BOB, "hello", idempotency_key="k")
     prefix = f"{catalog}/agents/h/"
-    told = [tuple(part.removeprefix(prefix) for part in note) for note in noted.notes if note[0] != "write"]
+    remaining = [
+        tuple(part.removeprefix(prefix) for part in note) for note in noted.notes if note[0] != "write"
+    ]
     steps = []
-    while told:
-        named = [note for note in told[:4] if note[0] in ("link", "rename")]
+    while remaining:
+        named = [note for note in remaining[:4] if note[0] in ("link", "rename")]
         if named:
             temp, name = named[0][1:]
             folder = os.path.dirname(name)
             drop = [] if named[0][0] == "rename" else [("unlink", temp)]
             expected = [("create", temp), ("fsync", temp), named[0], *drop, ("fsync", folder)]
         else:
-            name = told[0][1]
+            name = remaining[0][1]
             expected = [("unlink", name), ("fsync", os.path.dirname(name))]
-        assert told[: len(expected)] == expected
-        del told[: len(expected)]
+        assert remaining[: len(expected)] == expected
+        del remaining[: len(expected)]
         steps.append(name.replace(filename, "FILE"))
 
     alice = Sent(catalog, ALICE)

@@ -1,4 +1,4 @@
-"""Many processes at once: every message is one row and one copy, every read complete or says it is not."""
+"""Concurrent senders and readers: each message has exactly one row and one delivered copy."""
 
 from __future__ import annotations
 
@@ -22,28 +22,28 @@ import sys
 from tessera import messages
 catalog, sender, sends = sys.argv[1:]
 with messages.open(catalog) as mail:
-    sys.stdin.read()  # all begin at once
+    sys.stdin.read()  # wait for the start signal
     for number in range(int(sends)):
         sys.stdout.write(mail.send(sender, "h.bob", f"{sender} {number}") + "\\n")
 """
 
 
 def crowd(catalog: Path, senders: Sequence[str]) -> list[subprocess.Popen[str]]:
-    """A process for each sender, all let go at once."""
+    """Start a process for each sender and release them together."""
     command = [sys.executable, "-c", SENDER, str(catalog)]
-    return stop_watching([start([*command, sender, str(SENDS)]) for sender in senders])
+    return release_together([start([*command, sender, str(SENDS)]) for sender in senders])
 
 
-def begun(command: Sequence[str], times: int) -> list[subprocess.Popen[str]]:
-    """So many processes of one command, all let go at once."""
-    return stop_watching([start(command) for _ in range(times)])
+def start_many(command: Sequence[str], times: int) -> list[subprocess.Popen[str]]:
+    """Start `times` processes of one command and release them together."""
+    return release_together([start(command) for _ in range(times)])
 
 
 def start(command: Sequence[str]) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
 
-def stop_watching(processes: list[subprocess.Popen[str]]) -> list[subprocess.Popen[str]]:
+def release_together(processes: list[subprocess.Popen[str]]) -> list[subprocess.Popen[str]]:
     for process in processes:
         assert process.stdin is not None
         process.stdin.close()
@@ -51,18 +51,18 @@ def stop_watching(processes: list[subprocess.Popen[str]]) -> list[subprocess.Pop
 
 
 def told_by(processes: Sequence[subprocess.Popen[str]]) -> list[str]:
-    """What the processes were answered, once all have ended."""
-    told = []
+    """Wait for the processes and return the words that they printed."""
+    printed = []
     for process in processes:
         assert process.stdout is not None
-        told += process.stdout.read().split()
+        printed += process.stdout.read().split()
         process.stdout.close()
         assert process.wait(timeout=60) == 0
-    return told
+    return printed
 
 
 def test_many_senders_to_one_recipient(mail: Mail, catalog: Path) -> None:
-    """Each sender's ledger holds what it was told, the inbox holds all of it."""
+    """Each ledger holds its sender's messages, and the inbox holds all of them."""
     senders = [f"h.sender-{number}" for number in range(PROCESSES)]
     for sender in senders:
         mail.add_agent(sender)
@@ -72,10 +72,10 @@ def test_many_senders_to_one_recipient(mail: Mail, catalog: Path) -> None:
         rows = mail.ls(BOB)
         assert len(rows) >= seen
         seen = len(rows)
-    told = told_by(processes)
+    printed = told_by(processes)
 
-    assert sorted(told) == Sent(catalog, BOB).inbox()
-    assert len({*told}) == PROCESSES * SENDS
+    assert sorted(printed) == Sent(catalog, BOB).inbox()
+    assert len({*printed}) == PROCESSES * SENDS
     for sender in senders:
         answer = mail.sent(sender)
         assert isinstance(answer.coverage, Since)
@@ -84,7 +84,7 @@ def test_many_senders_to_one_recipient(mail: Mail, catalog: Path) -> None:
 
 
 def test_many_processes_as_one_sender(mail: Mail, catalog: Path) -> None:
-    """Meanwhile a reader sees a history that only grows, and is complete whenever it says so."""
+    """A concurrent reader sees a history that only grows."""
     processes = crowd(catalog, [ALICE] * PROCESSES)
     seen: set[str] = set()
     with messages.open(catalog) as reader:
@@ -94,24 +94,24 @@ def test_many_processes_as_one_sender(mail: Mail, catalog: Path) -> None:
             assert seen <= now
             assert isinstance(answer.coverage, Since | Partial) or not now
             seen = now
-    told = told_by(processes)
+    printed = told_by(processes)
     answer = mail.sent(ALICE)
 
     assert isinstance(answer.coverage, Since)
     assert not isinstance(answer.coverage, Unavailable)
-    assert sorted(told) == sorted(row.filename for row in answer.messages) == Sent(catalog, BOB).inbox()
+    assert sorted(printed) == sorted(row.filename for row in answer.messages) == Sent(catalog, BOB).inbox()
     assert Sent(catalog, ALICE).head()["count"] == PROCESSES * SENDS
     assert all(report.ok for report in mail.verify(ALICE))
 
 
 def test_threads_of_one_process(mail: Mail, catalog: Path) -> None:
-    """Threads that share one open catalog send as processes do, and leave no file open."""
-    told: list[str] = []
+    """Threads can share an open catalog, and leak no file descriptors."""
+    printed: list[str] = []
     with messages.open(catalog) as shared:
         before = len(os.listdir("/proc/self/fd"))
 
         def work() -> None:
-            told.extend(shared.send(ALICE, BOB, "x") for _ in range(SENDS))
+            printed.extend(shared.send(ALICE, BOB, "x") for _ in range(SENDS))
 
         threads = [threading.Thread(target=work) for _ in range(PROCESSES)]
         for thread in threads:
@@ -120,7 +120,7 @@ def test_threads_of_one_process(mail: Mail, catalog: Path) -> None:
             thread.join()
         assert len(os.listdir("/proc/self/fd")) == before
 
-    assert sorted(told) == Sent(catalog, BOB).inbox()
+    assert sorted(printed) == Sent(catalog, BOB).inbox()
     assert len(mail.sent(ALICE).messages) == PROCESSES * SENDS
 
 
@@ -138,13 +138,13 @@ with messages.open(sys.argv[1]) as mail:
 """
 
 
-def test_one_address_for_many(mail: Mail, catalog: Path) -> None:
-    """Of many processes that add an agent at one address, one does; the others are refused."""
+def test_concurrent_adds_create_one_agent(mail: Mail, catalog: Path) -> None:
+    """Exactly one of the processes that add the same address succeeds."""
     command = [sys.executable, "-c", ADDER, str(catalog)]
-    told = told_by(begun(command, PROCESSES))
+    printed = told_by(start_many(command, PROCESSES))
 
-    assert len(told) == len({*told}) == 5
-    assert sorted(one.agent.known_id for one in mail.agents().subjects[3:]) == sorted(told)
+    assert len(printed) == len({*printed}) == 5
+    assert sorted(subject.agent.known_id for subject in mail.agents().subjects[3:]) == sorted(printed)
     assert mail.agents().faults == []
 
 
@@ -152,10 +152,10 @@ KEYED = SENDER.replace('f"{sender} {number}")', '"the same", idempotency_key=f"k
 
 
 def test_the_same_key_from_many_processes(mail: Mail, catalog: Path) -> None:
-    """All are told the same name for the same key, and the recipient has it once."""
+    """All processes get the same filename for a key, and the recipient gets one copy."""
     command = [sys.executable, "-c", KEYED, str(catalog), ALICE, str(SENDS)]
-    told = told_by(begun(command, 4))
+    printed = told_by(start_many(command, 4))
 
-    assert len(told) == 4 * SENDS
-    assert sorted({*told}) == Sent(catalog, BOB).inbox()
-    assert len({*told}) == SENDS
+    assert len(printed) == 4 * SENDS
+    assert sorted({*printed}) == Sent(catalog, BOB).inbox()
+    assert len({*printed}) == SENDS

@@ -1,4 +1,4 @@
-"""No field can forge another, whatever it holds; what others wrote is read as it stands."""
+"""Message rendering prevents header injection, and parsing tolerates messages from other writers."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ nasty = st.text(st.sampled_from("\n\r-: ,abx\x00\x1b\u2028é") | st.characters()
 
 @pytest.mark.parametrize("breaker", BREAKERS, ids=ascii)
 @pytest.mark.parametrize("field", ["subject", "in_reply_to", "tags", "idempotency_key"])
-def test_a_field_that_could_end_its_line_is_refused(
+def test_control_characters_in_headers_are_rejected(
     mail: Mail, alice: Sent, catalog, field: str, breaker: str
 ) -> None:
-    """A line break or control character in any header field refuses the message, and nothing is written."""
+    """A line break or control character in any header field fails the send, and nothing is written."""
     forged = f"x{breaker}from-id: somebody-else"
     before = snapshot(catalog)
 
@@ -46,10 +46,10 @@ def test_a_field_that_could_end_its_line_is_refused(
 
 
 @given(subject=nasty, in_reply_to=nasty, tags=st.lists(nasty, max_size=3), key=nasty, body=nasty)
-def test_what_is_rendered_says_what_was_meant(
+def test_rendered_fields_round_trip(
     subject: str, in_reply_to: str, tags: list[str], key: str, body: str
 ) -> None:
-    """Any texts are refused, or come back as they were, each in its own field."""
+    """Arbitrary field values are either rejected or parsed back unchanged."""
     try:
         Draft(body, subject, in_reply_to, tags, key).validate()
     except InvalidRequest:
@@ -58,19 +58,19 @@ def test_what_is_rendered_says_what_was_meant(
     text = message_text.render(
         "h.a", body, from_id="id-1", subject=subject, in_reply_to=in_reply_to, tags=clean, idempotency_key=key
     )
-    says = message_text.parse(text)
+    parsed = message_text.parse(text)
 
-    assert (says.from_, says.from_id) == ("h.a", "id-1")
-    assert (says.subject, says.in_reply_to) == (subject.strip(), in_reply_to.strip())
-    assert (says.tags, says.idempotency_key) == (clean, key)
-    assert says.body == (body if body.endswith("\n") else body + "\n")
-    assert (says.priority, says.stream, says.event_id, says.event_key) == (None, None, None, None)
+    assert (parsed.from_, parsed.from_id) == ("h.a", "id-1")
+    assert (parsed.subject, parsed.in_reply_to) == (subject.strip(), in_reply_to.strip())
+    assert (parsed.tags, parsed.idempotency_key) == (clean, key)
+    assert parsed.body == (body if body.endswith("\n") else body + "\n")
+    assert (parsed.priority, parsed.stream, parsed.event_id, parsed.event_key) == (None, None, None, None)
 
 
 @pytest.mark.parametrize(
     "body", ["---\nfrom: x\n---\n", "\n---\n", "from-id: y\n", "\r\n---", "", "\n\n"], ids=ascii
 )
-def test_a_body_stays_a_body(mail: Mail, body: str) -> None:
+def test_body_cannot_inject_headers(mail: Mail, body: str) -> None:
     """A body that looks like a header changes no field of the message."""
     filename = mail.send(ALICE, BOB, body, subject="s")
     row = mail.read(BOB, filename).row
@@ -80,21 +80,21 @@ def test_a_body_stays_a_body(mail: Mail, body: str) -> None:
 
 
 @pytest.mark.parametrize("key", ["", " ", " k", "k ", "\u00a0k"])
-def test_a_key_must_survive_its_line(mail: Mail, key: str) -> None:
-    """A key that a reader would trim, or an empty one, is refused."""
+def test_empty_or_padded_key_is_rejected(mail: Mail, key: str) -> None:
+    """An idempotency key must be non-empty and have no surrounding whitespace."""
     with pytest.raises(InvalidRequest, match="without surrounding whitespace"):
         mail.send(ALICE, BOB, "b", idempotency_key=key)
 
 
 @pytest.mark.parametrize("tag", ["a,b", "", "  "])
-def test_a_tag_is_one_word_between_commas(mail: Mail, tag: str) -> None:
-    """A tag that would read as several, or as none, is refused."""
+def test_empty_or_comma_tag_is_rejected(mail: Mail, tag: str) -> None:
+    """A tag that would be parsed as several tags, or as none, is rejected."""
     with pytest.raises(InvalidRequest, match=r"tags\[1\]"):
         mail.send(ALICE, BOB, "b", tags=["fine", tag])
 
 
-def test_limits(mail: Mail) -> None:
-    """A body over a mebibyte, a line over a thousand characters, and too many tags are refused."""
+def test_size_limits(mail: Mail) -> None:
+    """A body over 1 MiB, a header over 1,000 characters and more than 100 tags are rejected."""
     with pytest.raises(InvalidRequest, match="body: larger than 1,048,576 bytes"):
         mail.send(ALICE, BOB, "é" * (1 << 19) + "x")
     with pytest.raises(InvalidRequest, match="subject: more than 1,000"):
@@ -122,20 +122,20 @@ def test_limits(mail: Mail) -> None:
         (" ---\nfrom: a\n---\n", {"body": " ---\nfrom: a\n---\n"}),
     ],
 )  # fmt: skip
-def test_what_others_wrote_is_read_as_it_stands(text: str, fields: dict[str, object]) -> None:
-    """A foreign message says what its header says; the last of repeated lines counts, unknown ones do not."""
+def test_foreign_messages_are_parsed_leniently(text: str, fields: dict[str, object]) -> None:
+    """The last of a repeated header wins, and unknown headers are ignored."""
     assert message_text.parse(text) == message_text.Parsed(**fields)
 
 
 @given(st.text(max_size=200))
 def test_no_text_crashes_the_reader(text: str) -> None:
-    """Any text is a message."""
-    says = message_text.parse(text)
+    """Any text parses as a message."""
+    parsed = message_text.parse(text)
 
-    assert text.endswith(says.body)
+    assert text.endswith(parsed.body)
 
 
 @given(st.text(max_size=50))
-def test_a_foreign_header_is_made_safe_for_ours(text: str) -> None:
-    """What a reply takes over from a foreign message can always be sent."""
+def test_foreign_header_is_made_safe_for_a_reply(text: str) -> None:
+    """Any header copied from a foreign message passes validation."""
     naming.require_line(naming.one_line(text), "subject")

@@ -1,4 +1,4 @@
-"""What a send writes, what counts as the same send, and what the wire shows of it."""
+"""Sending: the files written, idempotency, and the JSON output of `sent`."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from tessera.testing import World
 from tests.messages.ground import ALICE, BOB, CAROL, Sent, canonical, load, sha, snapshot
 
 
-def test_what_a_send_leaves(mail: Mail, alice: Sent, bob: Sent) -> None:
-    """A send leaves exactly these files, to the byte, and nothing in flight."""
+def test_send_writes_exact_files(mail: Mail, alice: Sent, bob: Sent) -> None:
+    """A send writes exactly these bytes and leaves nothing pending."""
     filename = mail.send(ALICE, BOB, "hello", subject="s", tags=["a", "b"], idempotency_key="k")
-    a, b = (mail.find(one).agent.id for one in (ALICE, BOB))
+    a, b = (mail.find(address).agent.id for address in (ALICE, BOB))
     text = f"---\nfrom: h.alice\nfrom-id: {a}\nsubject: s\ntags: a, b\nidempotency-key: k\n---\nhello\n"
     row = {
         "version": 2,
@@ -65,7 +65,7 @@ def test_what_a_send_leaves(mail: Mail, alice: Sent, bob: Sent) -> None:
 
 
 def test_modes_follow_the_umask(mail: Mail, alice: Sent, bob: Sent) -> None:
-    """Files and folders get the rights that the umask leaves, no more."""
+    """Files and directories get the permissions that the umask allows."""
     before = os.umask(0o027)
     try:
         filename = mail.send(ALICE, BOB, "hello")
@@ -78,8 +78,8 @@ def test_modes_follow_the_umask(mail: Mail, alice: Sent, bob: Sent) -> None:
     assert stat.S_IMODE(bob.box("inbox", filename).stat().st_mode) == 0o640
 
 
-def test_reading_makes_nothing(mail: Mail, catalog: Path) -> None:
-    """`sent` for an agent that never sent is unavailable, and the disk stays as it was."""
+def test_reading_creates_no_files(mail: Mail, catalog: Path) -> None:
+    """Coverage is unavailable for an agent that never sent, and reads do not change the disk."""
     before = snapshot(catalog)
 
     assert mail.sent(ALICE) == messages.json_rows.SentMessages(NoLedger(), [])
@@ -90,7 +90,7 @@ def test_reading_makes_nothing(mail: Mail, catalog: Path) -> None:
 
 
 def test_the_same_key_gives_the_first_filename(mail: Mail, bob: Sent, world: World) -> None:
-    """A keyed send again, later and after the recipient deleted its copy, sends nothing."""
+    """A repeated keyed send delivers nothing, even after the recipient has deleted its copy."""
     first = mail.send(ALICE, BOB, "hello", subject="s", tags=["x", "y"], idempotency_key="k")
     bob.box("inbox", first).unlink()
     world.pass_seconds(3_600)
@@ -107,22 +107,20 @@ def test_the_same_key_gives_the_first_filename(mail: Mail, bob: Sent, world: Wor
         {"tags": ["x"]}, {"in_reply_to": "1800000000000-aaaaaa.md"},
     ],
 )  # fmt: skip
-def test_the_same_key_with_other_content_is_refused(
-    mail: Mail, alice: Sent, other: dict[str, object]
-) -> None:
-    """A key stands for one content: another body, subject, relation, or order of tags is a conflict."""
-    said = {"body": "hello", "subject": "s", "tags": ["x", "y"]}
-    mail.send(ALICE, BOB, **said, idempotency_key="k")
+def test_same_key_with_other_content_conflicts(mail: Mail, alice: Sent, other: dict[str, object]) -> None:
+    """A different body, subject, parent message or tag order is an idempotency conflict."""
+    fields = {"body": "hello", "subject": "s", "tags": ["x", "y"]}
+    mail.send(ALICE, BOB, **fields, idempotency_key="k")
     before = snapshot(alice.path)
 
     with pytest.raises(IdempotencyConflict, match="reused with different content"):
-        mail.send(ALICE, BOB, **{**said, **other}, idempotency_key="k")
+        mail.send(ALICE, BOB, **{**fields, **other}, idempotency_key="k")
 
     assert snapshot(alice.path) == before
 
 
 def test_a_key_belongs_to_one_sender_and_one_recipient(mail: Mail) -> None:
-    """The same key between other two is another key."""
+    """The same key is independent for each pair of sender and recipient."""
     names = {
         mail.send(sender, to, f"{sender} {to}", idempotency_key="k")
         for sender, to in ((ALICE, BOB), (ALICE, CAROL), (BOB, ALICE), (BOB, CAROL))
@@ -133,7 +131,7 @@ def test_a_key_belongs_to_one_sender_and_one_recipient(mail: Mail) -> None:
 
 
 def test_a_key_outlives_a_change_of_address(mail: Mail) -> None:
-    """Sender and recipient move; the retry under the same key is still the same operation."""
+    """A retry is still deduplicated after both agents have moved."""
     first = mail.send(ALICE, BOB, "hello", idempotency_key="k")
     mail.move_agent(ALICE, "h.alice.new")
     mail.move_agent(BOB, "h.bob.new")
@@ -142,7 +140,7 @@ def test_a_key_outlives_a_change_of_address(mail: Mail) -> None:
 
 
 def test_a_freed_address_is_another_agent(mail: Mail) -> None:
-    """Whoever takes over a freed address gets its own messages, also under a used key."""
+    """An agent that takes over an address receives its own message, even under a used key."""
     first = mail.send(ALICE, BOB, "hello", idempotency_key="k")
     mail.move_agent(BOB, "h.old-bob")
     mail.add_agent(BOB)
@@ -153,14 +151,14 @@ def test_a_freed_address_is_another_agent(mail: Mail) -> None:
     assert [row.filename for row in mail.ls(BOB)] == [second]
 
 
-def test_without_a_key_the_same_twice_is_two(mail: Mail, bob: Sent) -> None:
-    """Two equal messages without key are two messages."""
+def test_identical_sends_without_a_key_are_distinct(mail: Mail, bob: Sent) -> None:
+    """Two identical sends without a key deliver two messages."""
     assert mail.send(ALICE, BOB, "hello") != mail.send(ALICE, BOB, "hello")
     assert len(bob.inbox()) == 2
 
 
-def test_a_clock_that_goes_back(mail: Mail, world: World, alice: Sent) -> None:
-    """A clock put back before the head's instant gives no name before it, and no name twice."""
+def test_clock_going_backwards_is_tolerated(mail: Mail, world: World, alice: Sent) -> None:
+    """Filenames stay unique and never predate the ledger."""
     mail.send(ALICE, BOB, "one")
     world.pass_seconds(-86_400)
     second, third = (mail.send(ALICE, BOB, "two") for _ in range(2))
@@ -170,8 +168,8 @@ def test_a_clock_that_goes_back(mail: Mail, world: World, alice: Sent) -> None:
     assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_a_clock_that_no_filename_can_tell(mail: Mail, world: World, alice: Sent) -> None:
-    """A clock in another age is refused before anything is in flight."""
+def test_out_of_range_clock_is_rejected(mail: Mail, world: World, alice: Sent) -> None:
+    """A time that does not fit in a filename fails the send before anything is pending."""
     world.now_us = 5_000_000
 
     with pytest.raises(InvalidRequest, match="out of range for a filename"):
@@ -181,15 +179,13 @@ def test_a_clock_that_no_filename_can_tell(mail: Mail, world: World, alice: Sent
 
 
 def test_a_copy_with_other_bytes_is_a_collision(mail: Mail, alice: Sent, bob: Sent, world: World) -> None:
-    """If something else stands under the message's name when recovery would deliver, that is refused, in
-    the inbox and in the archive; the file stays as it is.
-    """
+    """Recovery fails if the inbox or archive has a different file of that name, and keeps the file."""
     from tests.messages.noted import Death
     from tests.messages.test_crashes import mortal
 
     dying = mortal(world, "message.active")
-    with messages.open(mail.catalog.path, runtime=dying) as one, pytest.raises(Death):
-        one.send(ALICE, BOB, "hello")
+    with messages.open(mail.catalog.path, runtime=dying) as sender, pytest.raises(Death):
+        sender.send(ALICE, BOB, "hello")
     filename = load(alice.active)["filename"]
     for box, why in (("inbox", "collision with different bytes"), ("archive", "archived message differs")):
         bob.box(box, filename).write_bytes(b"other")
@@ -202,7 +198,7 @@ def test_a_copy_with_other_bytes_is_a_collision(mail: Mail, alice: Sent, bob: Se
 
 
 def test_a_new_filename_is_never_a_known_one(mail: Mail, bob: Sent) -> None:
-    """A name that the recipient's boxes hold is not drawn; if all that are drawn are held, none is sent."""
+    """Filenames in the recipient's mailboxes are skipped, and the send fails if no free one is found."""
     taken = [f"1800000000000-{suffix}.md" for suffix in ("aaaaaa", "bbbbbb")]
     draws = iter([*taken, "1800000000000-cccccc.md"])
     drawn = messages.sending.naming.fresh_filename
@@ -217,8 +213,8 @@ def test_a_new_filename_is_never_a_known_one(mail: Mail, bob: Sent) -> None:
         messages.sending.naming.fresh_filename = drawn
 
 
-def test_who_may_not_send_or_get(mail: Mail, alice: Sent) -> None:
-    """An unknown agent, a retired one, and a display name are refused before anything is written."""
+def test_unknown_and_retired_agents_are_rejected(mail: Mail, alice: Sent) -> None:
+    """A send involving an unknown or retired agent fails before anything is written."""
     mail.retire_agent(CAROL)
     with pytest.raises(NotFound, match=r"no agent 'h.nobody' found in catalog"):
         mail.send(ALICE, "h.nobody", "x")
@@ -232,11 +228,11 @@ def test_who_may_not_send_or_get(mail: Mail, alice: Sent) -> None:
     assert not alice.path.exists()
 
 
-def test_sent_on_the_wire(mail: Mail, world: World) -> None:
-    """Rows by time and filename, `to` and never `from`; the body only if asked for; both filters."""
-    one = mail.send(ALICE, BOB, "one", subject="s")
+def test_sent_json_format_and_filters(mail: Mail, world: World) -> None:
+    """Rows are sorted by time and have no `from`. Bodies are optional, and `to` and `since` filter."""
+    first = mail.send(ALICE, BOB, "one", subject="s")
     world.pass_seconds(1)
-    two = mail.send(ALICE, CAROL, "two", idempotency_key="k")
+    second = mail.send(ALICE, CAROL, "two", idempotency_key="k")
     bob_id, carol_id = (mail.find(agent).agent.known_id for agent in (BOB, CAROL))
     answer = json.loads(msgspec.json.encode(mail.sent(ALICE)))
 
@@ -244,7 +240,7 @@ def test_sent_on_the_wire(mail: Mail, world: World) -> None:
     assert answer["coverage"] == {"_tag": "since", "since": 1_800_000_000_000}
     assert answer["messages"] == [
         {
-            "filename": one,
+            "filename": first,
             "ts": 1_800_000_000_000,
             "to": bob_id,
             "subject": "s",
@@ -255,7 +251,7 @@ def test_sent_on_the_wire(mail: Mail, world: World) -> None:
             "toKind": "agent",
         },
         {
-            "filename": two,
+            "filename": second,
             "ts": 1_800_000_001_000,
             "to": carol_id,
             "subject": None,
@@ -268,17 +264,15 @@ def test_sent_on_the_wire(mail: Mail, world: World) -> None:
         },
     ]
     assert [row.body for row in mail.sent(ALICE, include_body=True).messages] == ["one\n", "two\n"]
-    assert [row.filename for row in mail.sent(ALICE, to=bob_id).messages] == [one]
+    assert [row.filename for row in mail.sent(ALICE, to=bob_id).messages] == [first]
     assert mail.sent(ALICE, to=BOB).messages == []
-    assert [row.filename for row in mail.sent(ALICE, since=1_800_000_000_000).messages] == [two]
+    assert [row.filename for row in mail.sent(ALICE, since=1_800_000_000_000).messages] == [second]
     assert len(mail.sent(ALICE, since=1_799_999_999_999).messages) == 2
     assert mail.sent(ALICE, since=2**64 - 1).messages == []
 
 
 def test_empty_is_not_absent(mail: Mail, bob: Sent) -> None:
-    """An empty subject stays empty and an absent one null, in the ledger and in the inbox; an empty key of a
-    foreign message is told, an absent one is left out.
-    """
+    """Empty and absent header values stay distinct, in both the ledger and the inbox."""
     mail.send(ALICE, BOB, "x", subject="")
     mail.send(ALICE, BOB, "y")
     bob.box("inbox", "1700000000000-aaaaaa.md").write_text("---\nidempotency-key:\nstream:\n---\nz\n")
@@ -290,7 +284,7 @@ def test_empty_is_not_absent(mail: Mail, bob: Sent) -> None:
 
 
 def test_unrelated_boxes_do_not_matter(mail: Mail, alice: Sent, bob: Sent, catalog: Path) -> None:
-    """The list of what was sent needs no recipient's box, nor a sound one anywhere."""
+    """Listing sent messages does not depend on any recipient's mailbox."""
     mail.send(ALICE, BOB, "one")
     for path in (bob.home / "resources" / "inbox").iterdir():
         path.unlink()

@@ -1,4 +1,4 @@
-"""A disk that is full, broken or read-only: an error to the caller, the old state whole, later it works."""
+"""Sending on a full, failing or read-only disk: the caller gets an error and can retry later."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tessera.messages import Mail, directories
 from tests.messages.ground import ALICE, BOB, Sent
 from tests.messages.noted import Failing
 
-TROUBLES = {
+DISK_FAULTS = {
     "full": (errno.ENOSPC, True, ("unlink", "fsync")),
     "over quota": (errno.EDQUOT, True, ("unlink", "fsync")),
     "broken once": (errno.EIO, False, ()),
@@ -24,42 +24,40 @@ TROUBLES = {
 }
 
 
-def in_trouble(
+def send_with_faults(
     patch: pytest.MonkeyPatch, failing: Failing, catalog: Path, body: str, key: str | None
 ) -> str | None:
-    """Send on a disk in trouble; None if the send said that it may not have worked."""
+    """Send on a failing disk and return the filename, or None if the send raised Unavailable."""
     patch.setattr(directories, "os", failing)
-    with messages.open(catalog, runtime=real_runtime()) as hurt:
+    with messages.open(catalog, runtime=real_runtime()) as mail:
         try:
-            return hurt.send(ALICE, BOB, body, idempotency_key=key)
+            return mail.send(ALICE, BOB, body, idempotency_key=key)
         except Unavailable:
             return None
 
 
 @pytest.mark.parametrize("keyed", [True, False], ids=["keyed", "unkeyed"])
-@pytest.mark.parametrize("trouble", TROUBLES)
-def test_at_every_change_of_the_disk(
+@pytest.mark.parametrize("fault", DISK_FAULTS)
+def test_fault_at_every_disk_operation(
     mail: Mail,
     catalog: Path,
     alice: Sent,
     bob: Sent,
     monkeypatch: pytest.MonkeyPatch,
-    trouble: str,
+    fault: str,
     keyed: bool,
 ) -> None:
-    """Whichever call fails, the send says so or has succeeded, and the ledgers read meanwhile. The same send
-    after the trouble goes on under the name that the first try gave it; the copies are the rows.
-    """
-    number, lasting, spared = TROUBLES[trouble]
+    """Whichever call fails, the ledgers stay readable and a retry resumes under the same filename."""
+    number, lasting, spared = DISK_FAULTS[fault]
     for nth in count(1):
         body, key, before = f"message {nth}", f"k{nth}" if keyed else None, {*bob.inbox()}
         failing = Failing(nth, number, lasting=lasting, spared=spared)
         with monkeypatch.context() as patch:
-            answered = in_trouble(patch, failing, catalog, body, key)
+            filename = send_with_faults(patch, failing, catalog, body, key)
         begun = {*bob.inbox()} - before
         committed = begun & {row.filename for row in mail.sent(ALICE).messages}
         assert all(report.ok for report in mail.verify())
-        assert answered is None or {answered} == committed
+        assert filename is None or {filename} == committed
         if not failing.failed:
             break
         is_in_flight = bool(alice.names("pending"))
@@ -69,17 +67,17 @@ def test_at_every_change_of_the_disk(
         assert {*bob.inbox()} - before == {*begun, again}
         assert [row["filename"] for row in alice.rows()] == bob.inbox()
     assert nth > 20
-    assert answered is not None
+    assert filename is not None
 
 
-def test_what_could_not_be_removed_is_swept(
+def test_leftover_temporary_files_are_removed(
     mail: Mail, catalog: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What a read-only disk kept of temporary files is gone after the next send."""
+    """The next send removes temporary files that a read-only disk left behind."""
     mail.send(ALICE, BOB, "the first makes the folders")
     for nth in range(1, 40):
         with monkeypatch.context() as patch:
             failing = Failing(nth, errno.EROFS, lasting=True, spared=("fsync",))
-            in_trouble(patch, failing, catalog, "hello", None)
+            send_with_faults(patch, failing, catalog, "hello", None)
         mail.send(ALICE, BOB, "hello")
         assert [path.name for path in catalog.rglob(f"{directories.TEMP_PREFIX}*")] == []

@@ -1,4 +1,4 @@
-"""Giving up what is stuck, and verifying what is said to be sent."""
+"""Abandoning stuck messages and verifying ledgers."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from tests.messages.noted import Death, Noted
 from tests.messages.test_crashes import mortal
 
 
-def interrupted(mail: Mail, world: World, point: str) -> None:
-    """Alice's message to Bob, cut off at a point."""
+def interrupt_send(mail: Mail, world: World, point: str) -> None:
+    """Crash a send from Alice to Bob at a crash point."""
     dying = mortal(world, point)
-    with messages.open(mail.catalog.path, runtime=dying) as one, pytest.raises(Death):
-        one.send(ALICE, BOB, "hello", subject="s")
+    with messages.open(mail.catalog.path, runtime=dying) as sender, pytest.raises(Death):
+        sender.send(ALICE, BOB, "hello", subject="s")
 
 
 @pytest.mark.parametrize("point", ["message.pending", "message.active", "message.recipient"])
-def test_a_message_whose_recipient_is_gone(
+def test_message_to_a_deleted_agent_blocks_until_abandoned(
     mail: Mail, alice: Sent, bob: Sent, world: World, point: str
 ) -> None:
-    """It refuses every later send, by name, until it is abandoned; then it is kept aside, others go out."""
-    interrupted(mail, world, point)
+    """Later sends fail until the stuck message is abandoned, which moves it to `abandoned/`."""
+    interrupt_send(mail, world, point)
     shutil.rmtree(bob.home)
     for _ in range(2):
         with pytest.raises(PendingStuck, match=r"0 agents have the id .*tessera message abandon"):
@@ -40,12 +40,12 @@ def test_a_message_whose_recipient_is_gone(
     assert isinstance(mail.sent(ALICE).coverage, Partial)
     (name,) = alice.names("pending")
     content = (alice.folder("pending") / name).read_bytes()
-    looked = mail.stuck(ALICE)
+    stuck = mail.stuck(ALICE)
     assert alice.names("pending") == [name]
 
     lost = mail.abandon(ALICE)
 
-    assert lost == looked
+    assert lost == stuck
     assert (lost.subject, lost.body, lost.delivered) == ("s", "hello\n", None)
     assert (alice.names("pending"), alice.active.exists()) == ([], False)
     assert (alice.folder("abandoned") / name).read_bytes() == content
@@ -54,38 +54,38 @@ def test_a_message_whose_recipient_is_gone(
     assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_what_abandoning_says_of_the_copy(mail: Mail, world: World) -> None:
-    """Whether the recipient has the message is told, and its copy stays."""
-    interrupted(mail, world, "message.active")
+def test_abandon_reports_whether_it_was_delivered(mail: Mail, world: World) -> None:
+    """The result says whether the recipient has a copy, and that copy is kept."""
+    interrupt_send(mail, world, "message.active")
     assert mail.abandon(ALICE).delivered is False
-    interrupted(mail, world, "message.recipient")
+    interrupt_send(mail, world, "message.recipient")
     lost = mail.abandon(ALICE)
 
     assert lost.delivered is True
     assert [row.filename for row in mail.ls(BOB)] == [lost.filename]
 
 
-def test_what_is_not_abandoned(mail: Mail, world: World, alice: Sent) -> None:
-    """Nothing in flight, nothing ever sent, and a message that has its row already."""
+def test_abandon_requires_a_stuck_message(mail: Mail, world: World, alice: Sent) -> None:
+    """`abandon` fails without a ledger, without a pending message, or once the row exists."""
     with pytest.raises(NotFound, match="has never sent anything"):
         mail.abandon(ALICE)
     assert not alice.path.exists()
     mail.send(ALICE, BOB, "one")
     with pytest.raises(NotFound, match="no message is in flight"):
         mail.abandon(ALICE)
-    interrupted(mail, world, "message.row")
+    interrupt_send(mail, world, "message.row")
     with pytest.raises(InvalidState, match="the next send will complete it"):
         mail.abandon(ALICE)
     mail.send(ALICE, BOB, "two")
     assert len(mail.sent(ALICE).messages) == 3
 
 
-def test_a_death_while_abandoning(
+def test_crash_while_abandoning(
     mail: Mail, alice: Sent, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Wherever the process dies, the ledger is whole: the message is in flight still, or given up."""
+    """After a crash at any point, the message is either still pending or abandoned."""
     for nth in range(1, 20):
-        interrupted(mail, world, "message.active")
+        interrupt_send(mail, world, "message.active")
         noted = Noted(nth)
         with monkeypatch.context() as patch, suppress(Death):
             patch.setattr(directories, "os", noted)
@@ -100,8 +100,8 @@ def test_a_death_while_abandoning(
     assert nth > 5
 
 
-def lie(sent: Sent, **changes: object) -> None:
-    """Let the newest row say something else, with a chain of true digests around it."""
+def falsify_row(sent: Sent, **changes: object) -> None:
+    """Change fields of the newest row and recompute the digests that refer to it."""
     path = row(sent, -1)
     record = {**load(path), **changes}
     path.write_bytes(canonical(record))
@@ -116,10 +116,12 @@ def lie(sent: Sent, **changes: object) -> None:
         ({"renderedMessage": "x"}, "subject, body"),
     ],
 )  # fmt: skip
-def test_rows_that_lie(mail: Mail, alice: Sent, changes: dict[str, object], field: str) -> None:
-    """A row that contradicts itself passes a reader, as the format has it, and not verification."""
+def test_inconsistent_row_fails_verification(
+    mail: Mail, alice: Sent, changes: dict[str, object], field: str
+) -> None:
+    """A self-contradictory row is readable, as the format requires, but fails verification."""
     mail.send(ALICE, BOB, "one", subject="s")
-    lie(alice, **changes)
+    falsify_row(alice, **changes)
     (report,) = mail.verify(ALICE)
 
     assert len(mail.sent(ALICE).messages) == 1
@@ -128,9 +130,9 @@ def test_rows_that_lie(mail: Mail, alice: Sent, changes: dict[str, object], fiel
 
 
 def test_verification_changes_nothing(mail: Mail, catalog: Path, world: World) -> None:
-    """A catalog is verified agent by agent; one in flight is sound; one damaged does not hide others."""
+    """Each agent is verified separately. An in-flight message is valid, and damage hides no other report."""
     mail.send(CAROL, BOB, "one")
-    interrupted(mail, world, "message.row")
+    interrupt_send(mail, world, "message.row")
     Sent(catalog, CAROL).index.unlink()
     before = snapshot(catalog)
     reports = {report.address: report for report in mail.verify()}
@@ -141,7 +143,7 @@ def test_verification_changes_nothing(mail: Mail, catalog: Path, world: World) -
 
 
 def test_the_trust_root_is_the_head(mail: Mail, alice: Sent) -> None:
-    """Whoever can rewrite the head and all that hangs on it is believed: nothing here claims more."""
+    """A consistent rewrite of the head and its chain is not detected, by design."""
     mail.send(ALICE, BOB, "one")
     mail.send(ALICE, BOB, "two")
     (newest, _), (older, _) = alice.chain()

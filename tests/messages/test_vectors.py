@@ -24,12 +24,12 @@ def test_rendered_messages(vector: dict[str, Any]) -> None:
     """A message is rendered to exactly these bytes, and says again what it was made of."""
     given = dict(vector["inputs"])
     text = message_text.render(given.pop("from"), given.pop("body"), **given)
-    says = message_text.parse(text)
+    parsed = message_text.parse(text)
 
     assert (text, sha(text.encode())) == (vector["text"], vector["sha256"])
-    assert (says.from_, says.from_id) == (vector["inputs"]["from"], given["from_id"])
-    assert (says.subject, says.tags) == (given["subject"], given["tags"])
-    assert says.body == vector["inputs"]["body"] + ("" if says.body == vector["inputs"]["body"] else "\n")
+    assert (parsed.from_, parsed.from_id) == (vector["inputs"]["from"], given["from_id"])
+    assert (parsed.subject, parsed.tags) == (given["subject"], given["tags"])
+    assert parsed.body == vector["inputs"]["body"] + ("" if parsed.body == vector["inputs"]["body"] else "\n")
 
 
 @named(VECTORS["documents"])

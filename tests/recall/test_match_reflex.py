@@ -24,7 +24,7 @@ def learn(
 
 def keys(harness: StoreHarness, query: str, **how: Any) -> list[tuple[str, bool]]:
     """Return the matching reflexes and whether each match is exact."""
-    return [(one.key, one.exact) for one in harness.store.match_reflex(query, **how).matches]
+    return [(match.key, match.exact) for match in harness.store.match_reflex(query, **how).matches]
 
 
 def test_an_exact_match(harness: StoreHarness) -> None:
@@ -49,7 +49,7 @@ def test_a_fuzzy_match(harness: StoreHarness) -> None:
         assert 0.5 <= match.score < 1
 
 
-def test_joints_and_order_count_for_little(harness: StoreHarness) -> None:
+def test_punctuation_and_order_barely_affect_the_score(harness: StoreHarness) -> None:
     """Punctuation and word order lower the score only slightly, in scripts with and without spaces."""
     learn(harness, "keys", "rotate the signing keys")
     learn(harness, "schluessel", "签名密钥轮换")
@@ -63,7 +63,7 @@ def test_joints_and_order_count_for_little(harness: StoreHarness) -> None:
         assert 0.9 < match.score < 1
 
 
-def test_an_exact_match_among_many_alike(harness: StoreHarness) -> None:
+def test_exact_match_ranks_first(harness: StoreHarness) -> None:
     """However many reflexes share its words, the exact one comes first."""
     writes = [
         {
@@ -76,10 +76,10 @@ def test_an_exact_match_among_many_alike(harness: StoreHarness) -> None:
     harness.store.put_records(writes)
     first = harness.store.match_reflex("deploy service 77 to staging", limit=3).matches
     assert [(first[0].key, first[0].step, first[0].exact), len(first)] == [("r-77", 77, True), 3]
-    assert not any(one.exact for one in first[1:])
+    assert not any(match.exact for match in first[1:])
 
 
-def test_the_latest_version_counts(harness: StoreHarness) -> None:
+def test_only_the_latest_version_matches(harness: StoreHarness) -> None:
     """An updated reflex matches its new trigger, and a record that is no longer a reflex matches nothing."""
     learn(harness, "r", "old words")
     learn(harness, "r", "new things", "second", version=1)
@@ -89,7 +89,7 @@ def test_the_latest_version_counts(harness: StoreHarness) -> None:
     assert keys(harness, "new things") == []
 
 
-def test_records_that_are_no_reflex(harness: StoreHarness) -> None:
+def test_non_reflex_records_never_match(harness: StoreHarness) -> None:
     """A record of any form may be there; only one with a trigger and a step can match."""
     for n, value in enumerate(
         [
@@ -129,7 +129,7 @@ def test_damage_on_disk(harness: StoreHarness) -> None:
     assert harness.store.match_reflex("rotate").warnings == []
 
 
-def test_warnings(harness: StoreHarness) -> None:
+def test_similar_dead_tasks_match(harness: StoreHarness) -> None:
     """A dead task matches a query that resembles its kind, error or brief."""
     harness.queue("once", max_attempts=1)
     task_id = harness.enqueue("once", kind="compile", brief={"target": "docs of the parser"})
@@ -146,13 +146,16 @@ def test_warnings(harness: StoreHarness) -> None:
     assert harness.store.match_reflex("linkr ran owt of memroy").warnings[0].task_id == task_id
 
 
-def test_what_has_succeeded_since_warns_no_more(harness: StoreHarness) -> None:
+def test_dead_task_stops_matching_once_it_succeeds(harness: StoreHarness) -> None:
     """A dead task that was requeued warns until its work has succeeded, at the first or a later attempt."""
     harness.queue("once", max_attempts=1)
     first = harness.dead("once", kind="migrate.vault")
     second = harness.store.requeue(first)
     harness.fail(harness.claim("once"))
-    assert {one.task_id for one in harness.store.match_reflex("migrate vault").warnings} == {first, second}
+    assert {warning.task_id for warning in harness.store.match_reflex("migrate vault").warnings} == {
+        first,
+        second,
+    }
 
     third = harness.store.requeue(second)
     lease = harness.claim("once")
@@ -161,7 +164,7 @@ def test_what_has_succeeded_since_warns_no_more(harness: StoreHarness) -> None:
     assert harness.store.match_reflex("migrate vault").warnings == []
 
 
-def test_a_lapse_warns_too(harness: StoreHarness) -> None:
+def test_dead_task_without_an_error_matches_by_kind(harness: StoreHarness) -> None:
     """A dead task without a reported error still matches by its kind."""
     harness.queue("once", max_attempts=1)
     task_id = harness.leased("once", kind="transcode").task_id
@@ -181,7 +184,7 @@ def test_a_brief_is_not_shown(harness: StoreHarness) -> None:
     assert harness.store.search_nouns("hunter2") == []
 
 
-def test_whoever_may_not_read_recalls_nothing(harness: StoreHarness) -> None:
+def test_matching_needs_the_store_scope(harness: StoreHarness) -> None:
     """A key without the store scope is refused, admin or not; one with it recalls."""
     learn(harness, "r", "words")
     for key in (harness.key(scopes=["admin"]), harness.key()):
@@ -189,7 +192,7 @@ def test_whoever_may_not_read_recalls_nothing(harness: StoreHarness) -> None:
     assert harness.key(scopes=["store"]).match_reflex("words").matches[0].exact
 
 
-def test_what_is_asked_wrongly(harness: StoreHarness) -> None:
+def test_invalid_queries_are_rejected(harness: StoreHarness) -> None:
     """Invalid queries are rejected, and a query without words matches nothing."""
     learn(harness, "r", "words")
     refused(harness, "invalid_request", harness.store.match_reflex, "w" * 4_097)

@@ -15,7 +15,7 @@ VERBS = ("noun", "read_noun")
 TEXT = "Zeile für Zeile: 東京都 und 🦊.\n" * 40
 
 
-def test_what_is_known_of_an_object(harness: StoreHarness) -> None:
+def test_object_metadata(harness: StoreHarness) -> None:
     """Hash, size, type, title and the last versions, newest first."""
     harness.store.put_object("nouns", "k.md", b"# One")
     harness.world.pass_seconds(5)
@@ -27,7 +27,7 @@ def test_what_is_known_of_an_object(harness: StoreHarness) -> None:
     assert noun.versions == [NounVersion(2, 11, meta.created_at), NounVersion(1, 5, harness.after(-5))]
 
 
-def test_what_is_known_of_a_record(harness: StoreHarness) -> None:
+def test_record_metadata(harness: StoreHarness) -> None:
     """A record has the same metadata, and its hash is that of its canonical JSON."""
     for version in range(25):
         harness.store.put_record("s", "k", {"name": f"v{version}"}, version or None)
@@ -35,7 +35,7 @@ def test_what_is_known_of_a_record(harness: StoreHarness) -> None:
     value = b'{"name":"v24"}'
     assert (noun.store, noun.bucket, noun.title) == ("s", None, "v24")
     assert (noun.size, noun.sha256) == (len(value), hashlib.sha256(value).hexdigest())
-    assert [one.version for one in noun.versions] == list(range(25, 5, -1))
+    assert [version.version for version in noun.versions] == list(range(25, 5, -1))
 
 
 @pytest.mark.parametrize("length", [1, 7, 100, 65_536])
@@ -44,17 +44,17 @@ def test_read_in_parts(harness: StoreHarness, length: int) -> None:
     harness.store.put_object("nouns", "k", TEXT.encode())
     harness.store.put_record("s", "k", TEXT)
     for ref in ("nouns/k", "s/k"):
-        said, first = "", 0
+        text, first = "", 0
         while True:
             part = harness.store.read_noun(ref, first, length)
             assert part.length == len(part.text.encode()) <= max(length, 4)
-            said += part.text
+            text += part.text
             if part.next is None:
                 break
             assert part.next == first + part.length > first
             first = part.next
-        assert len(said.encode()) == part.size
-        assert TEXT.strip().replace("\n", "") in said.replace("\n", "").replace("\\n", "")
+        assert len(text.encode()) == part.size
+        assert TEXT.strip().replace("\n", "") in text.replace("\n", "").replace("\\n", "")
 
 
 def test_an_earlier_version(harness: StoreHarness) -> None:
@@ -68,7 +68,7 @@ def test_an_earlier_version(harness: StoreHarness) -> None:
     refused(harness, "not_found", harness.store.read_noun, "nouns/k", version=2)
 
 
-def test_a_store_and_a_bucket_of_one_name(harness: StoreHarness) -> None:
+def test_bucket_takes_precedence_over_a_store(harness: StoreHarness) -> None:
     """If a bucket and a record store share a name, the bucket is used unless `home` says otherwise."""
     harness.store.put_record("nouns", "k", "record")
     assert harness.store.read_noun("nouns/k").text == '"record"'
@@ -80,26 +80,26 @@ def test_a_store_and_a_bucket_of_one_name(harness: StoreHarness) -> None:
     refused(harness, "not_found", harness.store.noun, "nouns/other", home="store")
 
 
-def test_what_is_no_text(harness: StoreHarness) -> None:
+def test_non_utf8_reads_are_rejected(harness: StoreHarness) -> None:
     """Bytes that are not UTF-8, and an offset inside a character, are rejected."""
     harness.store.put_object("nouns", "bytes", b"\xff\xfe" * 10)
     harness.store.put_object("nouns", "fox", "🦊".encode())
-    said = refused(harness, "invalid_request", harness.store.read_noun, "nouns/bytes")
-    assert "not UTF-8 text" in said.detail
-    assert "get_object" in said.detail
-    said = refused(harness, "invalid_request", harness.store.read_noun, "nouns/fox", 1)
-    assert "middle of a UTF-8 character" in said.detail
+    error = refused(harness, "invalid_request", harness.store.read_noun, "nouns/bytes")
+    assert "not UTF-8 text" in error.detail
+    assert "get_object" in error.detail
+    error = refused(harness, "invalid_request", harness.store.read_noun, "nouns/fox", 1)
+    assert "middle of a UTF-8 character" in error.detail
     assert harness.store.read_noun("nouns/fox", 4) == NounText("nouns/fox", 1, 4, 4, 0, "", None)
     assert harness.store.read_noun("nouns/fox", 99).text == ""
 
 
 @pytest.mark.parametrize("ref", ["", "k", "s/", "/k", "S/k", "s/k/v", "s/%", "../k", 7])
-def test_what_is_no_ref(harness: StoreHarness, ref: Any) -> None:
+def test_invalid_refs_are_rejected(harness: StoreHarness, ref: Any) -> None:
     """A ref must be a valid name, a slash and a valid key."""
     refused(harness, "invalid_request", harness.store.noun, ref)
 
 
-def test_who_may_read(harness: StoreHarness) -> None:
+def test_reading_needs_the_store_scope(harness: StoreHarness) -> None:
     """Both need the store scope."""
     harness.store.put_record("s", "k", 1)
     for key in (harness.key(scopes=["admin"]), harness.key()):

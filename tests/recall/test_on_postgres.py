@@ -13,13 +13,15 @@ from tests.recall import test_match_reflex as reflexes
 from tests.recall import test_search_nouns as nouns
 from tests.support.harness import StoreHarness
 
-test_a_scent = nouns.test_a_scent
+test_result_summary = nouns.test_result_summary
 test_the_latest_version_is_found = nouns.test_the_latest_version_is_found
-test_where_to_look = nouns.test_where_to_look
-test_all_words_before_any_before_beginnings = nouns.test_all_words_before_any_before_beginnings
-test_a_title_counts_more_than_a_line = nouns.test_a_title_counts_more_than_a_line
-test_keys_are_words_too = nouns.test_keys_are_words_too
-test_bytes_that_are_no_text = nouns.test_bytes_that_are_no_text
+test_search_is_scoped_by_store_and_bucket = nouns.test_search_is_scoped_by_store_and_bucket
+test_full_matches_rank_above_partial_and_prefix_matches = (
+    nouns.test_full_matches_rank_above_partial_and_prefix_matches
+)
+test_title_match_ranks_above_text_match = nouns.test_title_match_ranks_above_text_match
+test_keys_are_searchable = nouns.test_keys_are_searchable
+test_binary_files_are_found_by_key = nouns.test_binary_files_are_found_by_key
 test_large_records = nouns.test_large_records
 test_any_text_is_a_query = nouns.test_any_text_is_a_query
 test_a_text_is_found_by_any_of_its_words = nouns.test_a_text_is_found_by_any_of_its_words
@@ -27,14 +29,16 @@ shelf = nouns.shelf
 
 test_an_exact_match = reflexes.test_an_exact_match
 test_a_fuzzy_match = reflexes.test_a_fuzzy_match
-test_joints_and_order_count_for_little = reflexes.test_joints_and_order_count_for_little
-test_an_exact_match_among_many_alike = reflexes.test_an_exact_match_among_many_alike
-test_the_latest_reflex_counts = reflexes.test_the_latest_version_counts
-test_records_that_are_no_reflex = reflexes.test_records_that_are_no_reflex
+test_punctuation_and_order_barely_affect_the_score = (
+    reflexes.test_punctuation_and_order_barely_affect_the_score
+)
+test_exact_match_ranks_first = reflexes.test_exact_match_ranks_first
+test_the_latest_reflex_counts = reflexes.test_only_the_latest_version_matches
+test_non_reflex_records_never_match = reflexes.test_non_reflex_records_never_match
 test_scripts_without_spaces = reflexes.test_scripts_without_spaces
-test_warnings = reflexes.test_warnings
-test_what_has_succeeded_since_warns_no_more = reflexes.test_what_has_succeeded_since_warns_no_more
-test_a_lapse_warns_too = reflexes.test_a_lapse_warns_too
+test_similar_dead_tasks_match = reflexes.test_similar_dead_tasks_match
+test_dead_task_stops_matching_once_it_succeeds = reflexes.test_dead_task_stops_matching_once_it_succeeds
+test_dead_task_without_an_error_matches_by_kind = reflexes.test_dead_task_without_an_error_matches_by_kind
 
 
 @pytest.fixture

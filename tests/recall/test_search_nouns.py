@@ -49,7 +49,7 @@ def refs(shop: Tessera, query: str, **how: Any) -> list[str]:
     return [noun.ref for noun in shop.search_nouns(query, **how)]
 
 
-def test_a_scent(harness: StoreHarness) -> None:
+def test_result_summary(harness: StoreHarness) -> None:
     """A result gives the title, size, version and matching text of a record or object."""
     record = harness.store.put_record("facts", "paris", {"title": "Paris", "is": "a town on the Seine"})
     meta = harness.store.put_object(
@@ -82,13 +82,13 @@ def test_the_latest_version_is_found(harness: StoreHarness) -> None:
     harness.store.put_record("s", "k", {"word": "modern"}, 1)
     harness.store.put_object("nouns", "k", b"modern too", 1)
     assert refs(harness.store, "ancient") == []
-    assert {(one.ref, one.version) for one in harness.store.search_nouns("modern")} == {
+    assert {(result.ref, result.version) for result in harness.store.search_nouns("modern")} == {
         ("s/k", 2),
         ("nouns/k", 2),
     }
 
 
-def test_a_batch_is_found_as_a_whole(harness: StoreHarness) -> None:
+def test_batch_is_indexed_atomically(harness: StoreHarness) -> None:
     """Of several versions in one batch the last counts; a batch that is refused leaves nothing to find."""
     harness.store.put_records(
         [
@@ -107,7 +107,7 @@ def test_a_batch_is_found_as_a_whole(harness: StoreHarness) -> None:
     assert refs(harness.store, "third") == []
 
 
-def test_where_to_look(harness: StoreHarness) -> None:
+def test_search_is_scoped_by_store_and_bucket(harness: StoreHarness) -> None:
     """A store, a bucket, both, or everywhere; a store that is not there holds nothing."""
     harness.store.put_record("s", "k", "word")
     harness.store.put_record("nouns", "k", "word")
@@ -121,25 +121,29 @@ def test_where_to_look(harness: StoreHarness) -> None:
     assert len(refs(harness.store, "word", limit=2)) == 2
 
 
-def test_all_words_before_any_before_beginnings(harness: StoreHarness) -> None:
+def test_full_matches_rank_above_partial_and_prefix_matches(harness: StoreHarness) -> None:
     """Results with all words come first, and prefix matches come last."""
-    said = {"both": "red apple", "one": "red brick", "other": "an apple", "long": "redaction"}
-    for key, value in said.items():
+    texts = {"both": "red apple", "one": "red brick", "other": "an apple", "long": "redaction"}
+    for key, value in texts.items():
         harness.store.put_record("s", key, value)
     assert refs(harness.store, "red apple", limit=1) == ["s/both"]
     found = harness.store.search_nouns("red apple")
     assert found[0].ref == "s/both"
-    assert {one.ref: one.score >= 0.5 for one in found} == {"s/both": True, "s/one": False, "s/other": False}
+    assert {result.ref: result.score >= 0.5 for result in found} == {
+        "s/both": True,
+        "s/one": False,
+        "s/other": False,
+    }
     assert refs(harness.store, "redact") == ["s/long"]
 
 
-def test_words_that_are_written_together(harness: StoreHarness) -> None:
+def test_compound_terms_rank_exact_matches_first(harness: StoreHarness) -> None:
     """A path, flag or error text ranks exact matches above matches of its individual words."""
-    said = {"whole": "see src/queue.py", "apart": "the queue in src", "one": "a queue", "none": "py"}
-    for key, value in said.items():
+    texts = {"whole": "see src/queue.py", "apart": "the queue in src", "one": "a queue", "none": "py"}
+    for key, value in texts.items():
         harness.store.put_record("s", key, value)
     found = harness.store.search_nouns("src/queue.rs:12")
-    assert [one.ref for one in found] == ["s/apart", "s/whole", "s/one"]
+    assert [result.ref for result in found] == ["s/apart", "s/whole", "s/one"]
     assert refs(harness.store, "src/queue.py")[0] == "s/whole"
     assert refs(harness.store, 'KeyError:"queue"', limit=1) == ["s/one"]
 
@@ -153,14 +157,14 @@ def test_a_sentence_without_spaces(harness: StoreHarness) -> None:
     assert 0.5 <= found.score < 1
 
 
-def test_a_title_counts_more_than_a_line(harness: StoreHarness) -> None:
+def test_title_match_ranks_above_text_match(harness: StoreHarness) -> None:
     """A match in the title ranks above a match in the text."""
     harness.store.put_record("s", "a", {"title": "Something else", "body": "about lanterns, among others"})
     harness.store.put_record("s", "b", {"title": "Lanterns", "body": "something else, among others"})
     assert refs(harness.store, "lanterns") == ["s/b", "s/a"]
 
 
-def test_keys_are_words_too(harness: StoreHarness) -> None:
+def test_keys_are_searchable(harness: StoreHarness) -> None:
     """Keys are searchable, and queries have no wildcards."""
     for key in ("a_b", "axb", "A_c", "a.d", "release-notes"):
         harness.store.put_record("s", key, {})
@@ -170,7 +174,7 @@ def test_keys_are_words_too(harness: StoreHarness) -> None:
         assert "s/axb" not in refs(harness.store, nothing)
 
 
-def test_bytes_that_are_no_text(harness: StoreHarness) -> None:
+def test_binary_files_are_found_by_key(harness: StoreHarness) -> None:
     """Binary, broken and huge files are stored and found: by their key, and by what text they begin with."""
     harness.store.put_object("nouns", "picture.png", bytes(range(256)) * 9)
     harness.store.put_object("nouns", "broken.json", b'{"word": "halfway')
@@ -184,7 +188,7 @@ def test_bytes_that_are_no_text(harness: StoreHarness) -> None:
     assert harness.store.search_nouns("nulls")[0].summary == ""
 
 
-def test_the_same_bytes_twice(harness: StoreHarness) -> None:
+def test_deduplicated_objects_are_indexed(harness: StoreHarness) -> None:
     """An object whose bytes the store had already is found as well as one whose bytes are new."""
     harness.store.put_blob(b"shared words")
     harness.store.put_object("nouns", "a", b"shared words")
@@ -207,7 +211,7 @@ def test_large_batches(harness: StoreHarness) -> None:
     harness.store.put_records(writes)
     assert refs(harness.store, "early77") == ["s/k-77"]
     assert refs(harness.store, "late") == []
-    harness.store.put_records([{**one, "expected_version": 1} for one in writes[:8]])
+    harness.store.put_records([{**result, "expected_version": 1} for result in writes[:8]])
     assert len(refs(harness.store, "late")) == 8
 
 
@@ -225,7 +229,7 @@ def test_damage_on_disk(harness: StoreHarness) -> None:
     assert refs(harness.store, "other") == ["nouns/other"]
 
 
-def test_whoever_may_not_read_finds_nothing(harness: StoreHarness) -> None:
+def test_search_needs_the_store_scope(harness: StoreHarness) -> None:
     """A key without the store scope is refused, admin or not; one with it finds what it may read."""
     harness.store.put_record("s", "k", "word")
     for key in (harness.key(scopes=["admin"]), harness.key()):
@@ -240,7 +244,7 @@ def test_whoever_may_not_read_finds_nothing(harness: StoreHarness) -> None:
         {"query": "w", "limit": 101}, {"query": "w", "store": "No"}, {"query": "w", "bucket": ""},
     ],
 )  # fmt: skip
-def test_what_is_no_search(harness: StoreHarness, fields: dict[str, Any]) -> None:
+def test_invalid_searches_are_rejected(harness: StoreHarness, fields: dict[str, Any]) -> None:
     """Invalid queries, names and limits are rejected, and the bucket must exist."""
     refused(harness, "invalid_request", harness.raw, "search_nouns", json.dumps(fields).encode())
     refused(harness, "invalid_request", harness.store.search_nouns, **fields)
@@ -280,7 +284,7 @@ def test_a_text_is_found_by_any_of_its_words(shelf: Tessera) -> None:
             assert f"texts/{name}" in refs(shelf, word, store="texts"), word
 
 
-def test_searches_beside_writers(harness: StoreHarness) -> None:
+def test_search_sees_only_whole_commits(harness: StoreHarness) -> None:
     """A search sees whole commits: of two records that change together always both or neither."""
     stop, torn = threading.Event(), []
 
@@ -294,8 +298,8 @@ def test_searches_beside_writers(harness: StoreHarness) -> None:
     searcher.start()
     try:
         for version in range(60):
-            one = {"store": "s", "value": f"pair {version}", "expected_version": version or None}
-            harness.store.put_records([{**one, "key": key} for key in ("a", "b")])
+            write = {"store": "s", "value": f"pair {version}", "expected_version": version or None}
+            harness.store.put_records([{**write, "key": key} for key in ("a", "b")])
     finally:
         stop.set()
         searcher.join()

@@ -17,7 +17,7 @@ from tessera.recall.similarity import SIMILARITY_MIN, best_score
 
 def asked(query: str) -> list[str]:
     """Return the terms that are looked up in the index."""
-    return [f"{one.term}{'*' if one.is_prefix else ''}" for one in index_words.phrases(query)]
+    return [f"{phrase.term}{'*' if phrase.is_prefix else ''}" for phrase in index_words.phrases(query)]
 
 
 @pytest.mark.parametrize(
@@ -37,22 +37,22 @@ def asked(query: str) -> list[str]:
         ("", []),
     ],
 )
-def test_what_a_query_asks_for(query: str, phrases: list[str]) -> None:
+def test_query_is_split_into_terms(query: str, phrases: list[str]) -> None:
     """Text is split into words, or into bigrams for scripts without spaces. Nothing is an operator."""
     assert asked(query) == phrases
 
 
-def test_what_will_do() -> None:
+def test_loosening_adds_partial_terms() -> None:
     """Loosening splits a run into bigrams and adds a compound's words, except single letters."""
     loose = index_words.loosened(index_words.phrases("red 東京都 都"))
-    assert [(one.term, one.is_prefix) for one in loose] == [
+    assert [(phrase.term, phrase.is_prefix) for phrase in loose] == [
         ("red", False),
         ("東京", False),
         ("京都", False),
         ("都", True),
     ]
     loose = index_words.loosened(index_words.phrases("src/queue.py:12 (keys a-b title:keys"))
-    assert [one.term for one in loose] == [
+    assert [phrase.term for phrase in loose] == [
         "src/queue.py:12",
         "src",
         "queue",
@@ -67,12 +67,12 @@ def test_what_will_do() -> None:
     assert len(index_words.loosened(index_words.phrases("東京都庁" * 1_000))) <= 48
 
 
-def test_long_queries_ask_for_their_first_words() -> None:
+def test_long_queries_are_truncated() -> None:
     """The number of terms in a query is limited."""
     assert len(asked(" ".join(f"w{n}" for n in range(1_000)))) == WORDS_PER_QUERY_MAX
 
 
-def test_what_the_index_takes() -> None:
+def test_unspaced_scripts_are_indexed_as_bigrams() -> None:
     """Scripts without spaces are indexed as bigrams, plus the last character on its own."""
     assert index_words.indexable("plain text") == "plain text"
     assert index_words.indexable("Café 東京都, x").split() == ["cafe", "東京", "京都", "都", ",", "x"]
@@ -87,7 +87,7 @@ def test_folding() -> None:
     )
 
 
-def test_parts_of_misspelt_words() -> None:
+def test_trigrams_are_taken_within_words() -> None:
     """Trigrams are taken within each word and are unique."""
     assert index_words.parts(["deploy", "ploy", "ab"]) == ["dep", "epl", "plo", "loy"]
 
@@ -95,7 +95,7 @@ def test_parts_of_misspelt_words() -> None:
 TEXT = "\n".join(f"line {n} of many that say little" for n in range(100)) + "\nhere is the needle\nthe end"
 
 
-def test_a_scent_has_the_first_lines_and_what_was_found() -> None:
+def test_summary_has_the_opening_lines_and_the_match() -> None:
     """A later matching passage follows the opening lines, unless they already include it."""
     deep = summaries.scent("Title", "k", TEXT, index_words.phrases("needle"))
     assert deep.summary.startswith("line 0 of many")
@@ -105,7 +105,7 @@ def test_a_scent_has_the_first_lines_and_what_was_found() -> None:
     assert summaries.scent("Needle", "k", "", index_words.phrases("needle")) == summaries.Scent("", 2, 1.0)
 
 
-def test_a_long_line_is_cut_around_what_was_found() -> None:
+def test_long_line_is_cut_around_the_match() -> None:
     """Of a line that is a page long the part with the word is shown."""
     line = "word " * 2_000 + "the needle is here " + "word " * 2_000
     found = summaries.scent("T", "k", f"lead\n{line}", index_words.phrases("needle"))
@@ -113,7 +113,7 @@ def test_a_long_line_is_cut_around_what_was_found() -> None:
     assert found.tokens <= SCENT_TOKENS_MAX
 
 
-def test_the_share_counts_the_whole_noun() -> None:
+def test_term_coverage_counts_title_key_and_text() -> None:
     """Words in title, key and text count together, whatever punctuation joins them."""
     wanted = index_words.phrases("needle title payments-service absent")
     assert summaries.scent("Title", "k", f"payments service\n{TEXT}", wanted).share == 0.75
@@ -121,7 +121,7 @@ def test_the_share_counts_the_whole_noun() -> None:
 
 @given(st.text(max_size=150), st.text(max_size=3_000), st.text(max_size=60))
 @settings(max_examples=60, deadline=None)
-def test_every_scent_fits(title: str, text: str, query: str) -> None:
+def test_every_summary_fits_the_size_limit(title: str, text: str, query: str) -> None:
     """At most 150 tokens of four bytes, and a share from 0 to 1, of any texts and any query."""
     title = cut(title, TITLE_BYTES_MAX)
     wanted = index_words.phrases(query)
@@ -151,7 +151,7 @@ def test_scores() -> None:
         ("x", "", 0.0, 0.0),
     ],
 )
-def test_likeness(query: str, text: str, least: float, most: float) -> None:
+def test_similarity_score(query: str, text: str, least: float, most: float) -> None:
     """Only identical texts score 1. Order and spelling matter little, and missing words matter a lot."""
     assert least <= best_score(query, text) <= most
     assert (best_score(query, text) >= SIMILARITY_MIN) is (least >= 0.5)
@@ -165,7 +165,7 @@ def test_likeness(query: str, text: str, least: float, most: float) -> None:
         ({"trigger": " ", "step": 1}, None), ([], None), (None, None), ("trigger step", None),
     ],
 )  # fmt: skip
-def test_what_is_a_reflex(value: Any, trigger: str | None) -> None:
+def test_reflex_needs_a_trigger_and_a_step(value: Any, trigger: str | None) -> None:
     """A reflex is a record with a string trigger and a step of any type."""
     assert similarity.trigger_of(value) == trigger
 
@@ -180,6 +180,6 @@ def test_what_is_a_reflex(value: Any, trigger: str | None) -> None:
         (None, None),
     ],
 )
-def test_what_a_tombstone_warns_of(value: Any, text: str | None) -> None:
+def test_tombstone_text_has_kind_error_and_brief(value: Any, text: str | None) -> None:
     """A dead task is matched by its kind, error and brief, one per line."""
     assert similarity.dead_end_of(value, "The BRIEF") == text

@@ -46,8 +46,8 @@ def of_bytes(data: bytes, content_type: str = "application/octet-stream", key: s
 
 def test_markdown() -> None:
     """Markdown syntax is removed but its text is kept, and front matter goes last."""
-    told = of_bytes(MARKDOWN, "text/markdown; charset=utf-8")
-    assert told == ExtractedText(
+    extracted = of_bytes(MARKDOWN, "text/markdown; charset=utf-8")
+    assert extracted == ExtractedText(
         "rotate-keys",
         "badge\nRotating the signing keys\nDo this every month.\nstop signer\nmake new keys\n| step | who |\n"
         "| one | ann |\nmake rotate\nname: rotate-keys\nowner: ops",
@@ -65,9 +65,9 @@ def test_text() -> None:
 
 def test_a_title_that_is_too_long_stays_in_the_text() -> None:
     """The rest of a truncated title is still searchable."""
-    told = of_bytes(b"word " * 100 + b"needle")
-    assert len(told.title.encode()) <= TITLE_BYTES_MAX
-    assert told.text.endswith("needle")
+    extracted = of_bytes(b"word " * 100 + b"needle")
+    assert len(extracted.title.encode()) <= TITLE_BYTES_MAX
+    assert extracted.text.endswith("needle")
 
 
 @pytest.mark.parametrize(
@@ -101,12 +101,12 @@ def test_json_in_a_file() -> None:
 @pytest.mark.parametrize(
     "data", [b"", bytes(range(256)), b"\x89PNG\r\n\x1a\n\x00", b"\xff\xfe\xfd" * 50, b"\x00" * 9]
 )
-def test_what_is_no_text_is_told_by_its_key(data: bytes) -> None:
+def test_binary_content_yields_no_text(data: bytes) -> None:
     """Binary and empty content produce no text."""
     assert of_bytes(data, key="picture.png").title in ("picture.png", "\ufefffd") or not of_bytes(data).text
 
 
-def test_damage_here_and_there_is_passed_over() -> None:
+def test_stray_invalid_bytes_are_tolerated() -> None:
     """A text with a broken byte, or cut in the middle of a character, is still a text."""
     text = "Überall steht Text, und nur hier ist etwas kaputt".encode()
     assert of_bytes(text[:20] + b"\xff" + text[20:]).title.startswith("Überall steht Text")
@@ -124,62 +124,62 @@ def test_damage_here_and_there_is_passed_over() -> None:
         ("utf-16le", "utf-16-le"),
     ],
 )
-def test_a_declared_character_set_is_believed(charset: str, codec: str) -> None:
+def test_declared_character_set_is_used(charset: str, codec: str) -> None:
     """Text in another character set is decoded if its type declares the set, and otherwise indexed by key."""
     data = "署名鍵\n毎月更新する".encode(codec)
-    told = of_bytes(data, f"text/plain; charset={charset}")
-    assert told == ExtractedText("署名鍵", "毎月更新する")
+    extracted = of_bytes(data, f"text/plain; charset={charset}")
+    assert extracted == ExtractedText("署名鍵", "毎月更新する")
     assert of_bytes(data, "text/plain", "k").title == "k"
 
 
 @pytest.mark.parametrize("charset", ["nonsense", "zip", "hex", "unicode_escape", "punycode", "utf-8", ""])
-def test_what_is_no_character_set_is_passed_over(charset: str) -> None:
+def test_unknown_character_set_falls_back_to_utf8(charset: str) -> None:
     """An unknown character set, or a codec that is not one, falls back to UTF-8."""
     assert of_bytes("Schlüssel".encode(), f"text/plain; charset={charset}").title == "Schlüssel"
 
 
-def test_what_cannot_be_seen_is_not_told() -> None:
+def test_invisible_characters_are_removed() -> None:
     """Control and direction characters leave no trace in title or lines."""
-    told = of_bytes("a\x1b[2Jb\u202ec\ud7ff\u2066d\nx\u0085y\x7fz".encode())
-    assert told == ExtractedText("ab c\ud7ff d", "x\ny z")
+    extracted = of_bytes("a\x1b[2Jb\u202ec\ud7ff\u2066d\nx\u0085y\x7fz".encode())
+    assert extracted == ExtractedText("ab c\ud7ff d", "x\ny z")
 
 
 @given(st.binary(max_size=400) | st.text(max_size=200).map(lambda text: text.encode(errors="ignore")))
 @settings(max_examples=60, deadline=None)
-def test_any_bytes_at_all(data: bytes) -> None:
+def test_arbitrary_bytes_never_raise(data: bytes) -> None:
     """Nothing raises, under any type; title and lines keep to their bounds and hold no line breaks."""
     for content_type in ("text/markdown", "application/json", "text/plain"):
-        told = plain_text.of_bytes(data, True, content_type, "k")
-        assert told.title
-        assert len(told.title.encode()) <= TITLE_BYTES_MAX
-        assert all(line == plain_text.line(line) for line in told.text.split("\n"))
+        extracted = plain_text.of_bytes(data, True, content_type, "k")
+        assert extracted.title
+        assert len(extracted.title.encode()) <= TITLE_BYTES_MAX
+        assert all(line == plain_text.line(line) for line in extracted.text.split("\n"))
 
 
 @pytest.mark.parametrize(
     "piece", ["<a", "[", "![a](", "<!--", "`", "#", "> ", "- ", "1. ", "**", "---\n", "|"]
 )
-def test_hostile_markup_costs_no_more_than_other(piece: str) -> None:
+def test_unclosed_markup_is_not_slow(piece: str) -> None:
     """Unclosed Markdown syntax does not slow down extraction."""
     begun = time.perf_counter()
     of_bytes((piece * NOUN_TEXT_BYTES_MAX)[:NOUN_TEXT_BYTES_MAX].encode(), "text/markdown")
     assert time.perf_counter() - begun < 2  # what grows with the square takes minutes
 
 
-def test_large_documents_are_told_by_their_beginning() -> None:
+def test_large_documents_are_truncated() -> None:
     """A noun's text has its bound, in bytes, and is cut between characters."""
-    told = of_bytes(("zeile ü\n" * 20_000).encode())
-    assert NOUN_TEXT_BYTES_MAX - 20 <= len(told.text.encode()) <= NOUN_TEXT_BYTES_MAX
+    extracted = of_bytes(("zeile ü\n" * 20_000).encode())
+    assert NOUN_TEXT_BYTES_MAX - 20 <= len(extracted.text.encode()) <= NOUN_TEXT_BYTES_MAX
     assert len(plain_text.of_value({"a": "ü" * 100_000}, "k").text.encode()) <= NOUN_TEXT_BYTES_MAX
 
 
-def test_front_matter_is_found_whatever_ends_its_lines() -> None:
+def test_front_matter_may_use_crlf() -> None:
     """Front matter with Windows line endings provides the title."""
     page = b"---\r\ntitle: Signing keys\r\ntags: a\r\n---\r\n# How to sign\r\n"
 
     assert of_bytes(page, key="page.md").title == "Signing keys"
 
 
-def test_nothing_unseen_is_taken_for_printable() -> None:
+def test_invisible_characters_are_never_printable() -> None:
     """Printable lines skip the pattern for invisible characters, so it must never match in them."""
     unseen = [char for char in map(chr, range(0x110000)) if plain_text._INVISIBLE.match(char)]
     assert "\ufffd" in unseen

@@ -27,33 +27,33 @@ def write(store: str, key: str, value: Any, expected_version: int | None = None)
     return dict(store=store, key=key, value=value, expected_version=expected_version)
 
 
-def test_all_of_a_batch(harness: StoreHarness) -> None:
+def test_batch_writes_all_records(harness: StoreHarness) -> None:
     """A batch writes across record stores, in order, and records one event."""
     harness.store.put_record("a", "old", 0)
     before = len(harness.log())
     written = harness.store.put_records([write("a", "old", 1, 1), write("b", "new", 2)])
 
-    assert [(one.store, one.key, one.version, one.value) for one in written] == [
+    assert [(record.store, record.key, record.version, record.value) for record in written] == [
         ("a", "old", 2, 1),
         ("b", "new", 1, 2),
     ]
-    assert [harness.store.get_record(one.store, one.key) for one in written] == written
+    assert [harness.store.get_record(record.store, record.key) for record in written] == written
     (line,) = harness.log()[before:]
     assert line.data["records"][1] == {"store": "b", "key": "new", "version": 1}
 
 
-def test_the_same_key_twice(harness: StoreHarness) -> None:
+def test_later_write_in_a_batch_sees_earlier_ones(harness: StoreHarness) -> None:
     """A later write of a batch sees the earlier ones: two versions, or a conflict with the first of them."""
     written = harness.store.put_records([write("s", "k", 1), write("s", "k", 2, 1), write("s", "k", 3, 2)])
-    assert [one.version for one in written] == [1, 2, 3]
-    assert [one.value for one in harness.store.record_history("s", "k").versions] == [1, 2, 3]
+    assert [record.version for record in written] == [1, 2, 3]
+    assert [version.value for version in harness.store.record_history("s", "k").versions] == [1, 2, 3]
     twice = [write("s", "l", 1), write("s", "l", 2)]
     refusal = refused(harness, "version_conflict", harness.store.put_records, twice)
     assert (refusal.extra, refusal.detail[:9]) == ({"current_version": 1}, "writes[1]")
 
 
 @pytest.mark.parametrize("place", [0, 1, 49, 99])
-def test_none_of_a_batch(harness: StoreHarness, place: int) -> None:
+def test_one_conflict_fails_the_whole_batch(harness: StoreHarness, place: int) -> None:
     """One conflict among a hundred writes nothing, and says which write lost to which version."""
     harness.store.put_record("s", "taken", 0)
     writes = [write("s", f"k{n}", n) for n in range(100)]
@@ -63,20 +63,20 @@ def test_none_of_a_batch(harness: StoreHarness, place: int) -> None:
     assert refusal.detail.startswith(f"writes[{place}]: ")
 
 
-def test_the_form_of_a_batch(harness: StoreHarness) -> None:
+def test_invalid_batches_are_rejected(harness: StoreHarness) -> None:
     """A batch needs 1 to 100 complete writes. A reserved store or an unauthorized key fails all of it."""
     store = harness.store
     good = write("s", "k", 1)
     for writes in ([], [good] * 101, [good, {"store": "s"}], [good, 1], [good, good | {"version": 1}]):
         refused(harness, "invalid_request", store.put_records, writes)
-    said = refused(harness, "invalid_request", store.put_records, [good, write("s", "l", 2**53)])
-    assert said.detail.startswith("writes[1]: value")
+    error = refused(harness, "invalid_request", store.put_records, [good, write("s", "l", 2**53)])
+    assert error.detail.startswith("writes[1]: value")
     refused(harness, "forbidden", store.put_records, [good, write("negative.knowledge", "k", 1)])
     refused(harness, "forbidden", harness.key(scopes=["admin"]).put_records, [good])
     assert len(store.put_records([write("s", f"k{n}", n) for n in range(100)])) == 100
 
 
-def test_callers_of_one_turn(harness: StoreHarness) -> None:
+def test_concurrent_writes_behave_as_if_serial(harness: StoreHarness) -> None:
     """Concurrent writes behave as if serial: the first for each key wins and the others see its version."""
     run, ask = SURFACE["put_record"].run(), SURFACE["put_record"].ask
     batch = SURFACE["put_records"].ask
@@ -93,10 +93,10 @@ def test_callers_of_one_turn(harness: StoreHarness) -> None:
     writer.commit()
     assert [getattr(job.outcome, "version", None) for job in jobs[:4]] == [1, 1, 1, None]
     assert all(job.outcome.extra == {"current_version": 1} for job in jobs[3:])
-    assert [one.value for one in harness.store.list_records("s").records] == [0, 1, 2]
+    assert [record.value for record in harness.store.list_records("s").records] == [0, 1, 2]
 
 
-def test_a_batch_that_lost_leaves_its_keys(harness: StoreHarness) -> None:
+def test_failed_batch_writes_nothing_in_a_shared_transaction(harness: StoreHarness) -> None:
     """A batch that fails partway writes nothing, even when it shares a transaction with other batches."""
     harness.store.put_record("s", "taken", 0)
     run, ask = SURFACE["put_records"].run(), SURFACE["put_records"].ask
@@ -115,8 +115,8 @@ def test_a_batch_that_lost_leaves_its_keys(harness: StoreHarness) -> None:
         "written",
         "version_conflict",
     ]
-    assert [one.value for one in harness.store.record_history("s", "new").versions] == ["won"]
-    assert [one.key for one in harness.store.list_records("s").records] == ["new", "taken"]
+    assert [version.value for version in harness.store.record_history("s", "new").versions] == ["won"]
+    assert [record.key for record in harness.store.list_records("s").records] == ["new", "taken"]
 
 
 def increments(store: Tessera, number: int) -> list[int]:
@@ -131,7 +131,7 @@ def increments(store: Tessera, number: int) -> list[int]:
     return made
 
 
-def test_threads_that_race(harness: StoreHarness) -> None:
+def test_racing_threads_lose_no_write(harness: StoreHarness) -> None:
     """With 12 threads, exactly one write wins each version, including the first, and none is lost."""
     store = harness.store
     store.put_record("s", "count", 0)
@@ -160,7 +160,7 @@ def raced(path: str, number: int, made: Any) -> None:
         made.put(increments(store, number))
 
 
-def test_processes_that_race(tmp_path: Any) -> None:
+def test_racing_processes_lose_no_write(tmp_path: Any) -> None:
     """With 4 processes on one file, exactly one write wins each version."""
     path = str(tmp_path / "store.db")
     with tessera.open(path) as store:
@@ -174,12 +174,12 @@ def test_processes_that_race(tmp_path: Any) -> None:
         for process in crew:
             process.join()
         assert versions == list(range(2, 82))
-        assert [one.value for one in store.record_history("s", "count", limit=1_000).versions] == list(
-            range(81)
-        )
+        assert [
+            version.value for version in store.record_history("s", "count", limit=1_000).versions
+        ] == list(range(81))
 
 
-def test_batches_that_overlap(harness: StoreHarness) -> None:
+def test_overlapping_batches_are_atomic(harness: StoreHarness) -> None:
     """Batches over the same keys in opposite order neither hang nor mix: each is whole or absent."""
     keys = [f"k{n}" for n in range(20)]
     for key in keys:

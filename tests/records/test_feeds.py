@@ -44,7 +44,7 @@ def test_any_json_is_a_payload(harness: StoreHarness, payload: Any) -> None:
     assert harness.store.poll_feed("f").items[0].payload == payload
 
 
-def test_a_feed_is_followed(harness: StoreHarness) -> None:
+def test_cursor_follows_a_feed_without_gaps(harness: StoreHarness) -> None:
     """Cursors rise by one per feed, whatever other feeds do; pages follow each other without a gap; at the
     end `next` stays where it is.
     """
@@ -59,16 +59,16 @@ def test_a_feed_is_followed(harness: StoreHarness) -> None:
         after = page.next
     assert seen == [(n + 1, n) for n in range(10)]
     assert (page.next, harness.store.poll_feed("a", 99).next) == (10, 99)
-    assert [(one.feed, one.head) for one in harness.store.feeds()] == [("a", 10), ("b", 10)]
+    assert [(feed.feed, feed.head) for feed in harness.store.feeds()] == [("a", 10), ("b", 10)]
 
 
-def test_a_reader_may_come_first(harness: StoreHarness) -> None:
+def test_unpublished_feed_is_empty(harness: StoreHarness) -> None:
     """A feed that nobody has published to is empty."""
     assert harness.store.poll_feed("f", 7) == FeedPage("f", [], next=7)
     assert harness.store.feeds() == []
 
 
-def test_large_items_share_pages(harness: StoreHarness) -> None:
+def test_pages_of_large_items_are_bounded(harness: StoreHarness) -> None:
     """A page holds about 4 MiB of items and at least one; following it misses none."""
     for n in range(9):
         harness.store.publish_feed("f", f"{n}" * (MIB - 2))
@@ -79,7 +79,7 @@ def test_large_items_share_pages(harness: StoreHarness) -> None:
     assert (sizes, after) == ([4, 4, 1], 9)
 
 
-def test_publishers_and_readers_at_once(harness: StoreHarness) -> None:
+def test_reader_misses_nothing_during_concurrent_publishes(harness: StoreHarness) -> None:
     """A reader that follows its cursor misses nothing while 8 threads publish."""
     number, seen = 30, []
 
@@ -102,7 +102,7 @@ def test_publishers_and_readers_at_once(harness: StoreHarness) -> None:
         assert [n for who, n in (item.payload for item in seen) if who == worker] == list(range(number))
 
 
-def test_the_form_of_a_feed(harness: StoreHarness) -> None:
+def test_invalid_feed_requests_are_rejected(harness: StoreHarness) -> None:
     """Invalid names, cursors, limits, waits and payloads are rejected."""
     store = harness.store
     for name in ("", "Feed", "a b", "a/b", "a\n", "é", "x" * 65, None, 1):
@@ -148,7 +148,7 @@ def test_waiting_for_an_item(harness: StoreHarness) -> None:
         keyed.poll_feed("f", 1, wait_seconds=5)
 
 
-def test_another_process_publishes(harness: StoreHarness) -> None:
+def test_publish_by_another_process_ends_the_wait(harness: StoreHarness) -> None:
     """What is published through another handle on the file ends the wait."""
     beside = harness.beside()
     published = threading.Timer(0.3, lambda: beside.publish_feed("f", "there"))

@@ -51,7 +51,7 @@ def test_every_version_stays_readable(harness: StoreHarness) -> None:
         harness.world.pass_seconds(1)
     harness.reopened()
 
-    assert [one.version for one in versions] == [1, 2, 3, 4, 5]
+    assert [version.version for version in versions] == [1, 2, 3, 4, 5]
     assert harness.store.record_history("s", "k").versions == versions
     for version in versions:
         assert harness.store.get_record("s", "k", version.version) == version
@@ -64,13 +64,13 @@ def test_history_pages(harness: StoreHarness) -> None:
         harness.store.put_record("s", "k", n, n or None)
 
     first = harness.store.record_history("s", "k", limit=2)
-    assert ([one.version for one in first.versions], first.next) == ([1, 2], 2)
+    assert ([version.version for version in first.versions], first.next) == ([1, 2], 2)
     rest = harness.store.record_history("s", "k", limit=3, after=2)
-    assert ([one.version for one in rest.versions], rest.next) == ([3, 4, 5], None)
+    assert ([version.version for version in rest.versions], rest.next) == ([3, 4, 5], None)
     assert harness.store.record_history("s", "k", after=5).versions == []
 
 
-def test_large_values_share_pages(harness: StoreHarness) -> None:
+def test_pages_of_large_values_are_bounded(harness: StoreHarness) -> None:
     """A page holds about 4 MiB of values and at least one; following it misses none."""
     big = "x" * (MIB - 2)
     for n in range(9):
@@ -85,10 +85,10 @@ def test_large_values_share_pages(harness: StoreHarness) -> None:
         page, pages = harness.store.list_records("s", after=page.next), pages + 1
     assert (keys, pages) == ([f"k{n}" for n in range(9)], 3)
     history = harness.store.record_history("t", "k")
-    assert ([one.version for one in history.versions], history.next) == ([1, 2, 3, 4], 4)
+    assert ([version.version for version in history.versions], history.next) == ([1, 2, 3, 4], 4)
 
 
-def test_a_lost_comparison(harness: StoreHarness) -> None:
+def test_wrong_expected_version_conflicts(harness: StoreHarness) -> None:
     """A wrong expected version is a conflict that reports the current one."""
     put = harness.store.put_record
     refusal = refused(harness, "version_conflict", harness.store.put_record, "s", "k", 1, 1)
@@ -101,7 +101,7 @@ def test_a_lost_comparison(harness: StoreHarness) -> None:
     assert put("s", "k", 3, 2).version == 3
 
 
-def test_the_largest_value(harness: StoreHarness) -> None:
+def test_value_size_limit(harness: StoreHarness) -> None:
     """A value of 1 MiB is kept, one byte more is refused."""
     assert harness.store.put_record("s", "k", "x" * (MIB - 2)).version == 1
     refused(harness, "invalid_request", harness.store.put_record, "s", "k", "x" * (MIB - 1), 1)
@@ -148,12 +148,12 @@ class Wire:
         return partial(self.store._call, verb)
 
 
-def test_names_come_in_pages(harness: StoreHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_name_lists_are_paginated(harness: StoreHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     """Stores, feeds and buckets are listed a page at a time, in byte order; the library puts the pages
     together.
     """
     names = sorted(f"name{number}" for number in range(7))
-    at_the_start = [one.name for one in harness.store.buckets()]
+    at_the_start = [bucket.name for bucket in harness.store.buckets()]
     for name in reversed(names):
         harness.store.put_record(name, "k", 1)
         harness.store.publish_feed(name, 1)
@@ -168,19 +168,21 @@ def test_names_come_in_pages(harness: StoreHarness, monkeypatch: pytest.MonkeyPa
         after = None
         for first in range(0, len(expected), 3):
             page = getattr(wire, verb)(limit=3, after=after)
-            found += [getattr(one, "feed", None) or getattr(one, "name", one) for one in getattr(page, verb)]
+            found += [
+                getattr(item, "feed", None) or getattr(item, "name", item) for item in getattr(page, verb)
+            ]
             assert found == expected[: first + 3]
             assert page.next == (found[-1] if len(found) < len(expected) else None)
             after = page.next
 
     monkeypatch.setattr("tessera.core.limits.PAGE_MAX", 3)
     assert harness.store.stores() == names
-    assert [one.feed for one in harness.store.feeds()] == names
-    assert [one.name for one in harness.store.buckets()] == whole["buckets"]
+    assert [feed.feed for feed in harness.store.feeds()] == names
+    assert [bucket.name for bucket in harness.store.buckets()] == whole["buckets"]
     assert harness.store.list_records("absent").records == []
 
 
-def test_a_reserved_store(harness: StoreHarness) -> None:
+def test_reserved_stores_are_read_only(harness: StoreHarness) -> None:
     """Reserved record stores are readable but not writable, except the one for reflexes."""
     dead = harness.dead()
     assert harness.store.list_records("negative.knowledge").records[0].key == dead
@@ -191,7 +193,7 @@ def test_a_reserved_store(harness: StoreHarness) -> None:
         assert harness.store.put_record(name, "k", {"trigger": "x", "step": "y"}).version == 1
 
 
-def test_the_form_of_a_record(harness: StoreHarness) -> None:
+def test_invalid_record_requests_are_rejected(harness: StoreHarness) -> None:
     """Invalid stores, keys, versions, prefixes and limits are rejected with the field's name."""
     store = harness.store
     for key in ("", ".", "..", "a/b", "a b", "a\n", "é", "%61", "-a", "x" * 257, 1, None):
@@ -213,7 +215,7 @@ def test_the_form_of_a_record(harness: StoreHarness) -> None:
     assert store.put_record("x" * 64, "x" * 256, 1).version == 1
 
 
-def test_what_is_not_there(harness: StoreHarness) -> None:
+def test_unknown_items_are_not_found(harness: StoreHarness) -> None:
     """Unknown stores, keys and versions are not found."""
     harness.store.put_record("s", "k", 1)
     for where in (("absent", "k"), ("s", "absent")):

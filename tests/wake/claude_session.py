@@ -1,10 +1,9 @@
-"""A program that other programs see as a live session of Claude Code 2.1.357: it has the file that tells of
-the session, listens on a socket of its own, and keeps a transcript. It logs each message that it was given.
+"""A fake Claude Code 2.1.357 session, with a session file, a messaging socket and a transcript.
 
-    claude_session.py CONFIG_FOLDER SESSION_ID [--deaf] [--print]
+Usage: `claude_session.py CONFIG_DIR SESSION_ID [--deaf] [--print]`
 
-Its status is what the file says: a test changes it there. `--deaf` takes messages off the socket and does
-nothing with them. `--print` is a session of `claude -p`.
+Every received message is logged. Tests change the session's status by editing the session file. `--deaf`
+reads messages and discards them. `--print` simulates `claude -p`.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ def main() -> None:
         listening.bind(str(path))
         listening.listen()
         start = Path("/proc/self/stat")
-        told = {
+        session = {
             "pid": os.getpid(),
             "sessionId": session_id,
             "cwd": os.getcwd(),
@@ -36,7 +35,7 @@ def main() -> None:
             "status": "idle",
         }
         (home / "sessions").mkdir(exist_ok=True)
-        (home / "sessions" / f"{os.getpid()}.json").write_text(json.dumps(told))
+        (home / "sessions" / f"{os.getpid()}.json").write_text(json.dumps(session))
         while True:
             connection, _ = listening.accept()
             with connection, connection.makefile("rb") as lines:
@@ -46,7 +45,7 @@ def main() -> None:
 
 
 def take(home: Path, session_id: str, message: dict[str, object]) -> None:
-    """Log a message, and put it into the transcript as the prompt of a turn."""
+    """Log a message and append it to the transcript as a user prompt."""
     with (home / f"{session_id}.log").open("a") as log:
         log.write(json.dumps(message) + "\n")
     transcript = home / "projects" / "folder" / f"{session_id}.jsonl"

@@ -1,5 +1,7 @@
-"""Stand-ins for Codex: its background server, which tells what a test wants, and a program named `codex`.
-That listens on a port as a terminal does, or adds to a queue.
+"""Fakes for the Codex background server and the `codex` executable.
+
+The server returns the state that a test sets up. The executable either listens on a port, like a Codex
+terminal, or queues a message.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ with socket.create_server(("127.0.0.1", 0)) as server:
 
 
 class Codex:
-    """A configuration folder, with terminals and a server that knows `threads`, `ports` and `queues`."""
+    """A Codex home directory with fake terminals and a server backed by `threads`, `ports` and `queues`."""
 
     def __init__(self, path: Path) -> None:
         self.home = path / "codex-home"
@@ -49,13 +51,16 @@ class Codex:
         self.threads: dict[str, dict[str, Any]] = {}
         self.ports: dict[str, int | None] = {}
         self.queues: dict[str, list[str]] = {}
-        self.started: list[str] = []  # texts of the queue that a turn was begun with on request
-        self.unknown: set[str] = set()  # methods that this release does not know
+        self.started: list[str] = []  # queued messages for which a client started a turn
+        self.unknown: set[str] = set()  # methods that the simulated release does not support
         self._running: list[subprocess.Popen[str]] = []
         self._server: Any = None
 
     def open(self, *words: str, folder: Path, locks: str = "", **environ: str) -> tuple[int, int]:
-        """A terminal; its process and port. With HOOK it runs that command first, and hands it PAYLOAD."""
+        """Start a terminal and return its pid and port.
+
+        If HOOK is set, the terminal first runs that command with PAYLOAD on stdin.
+        """
         terminal = subprocess.Popen(
             [self.program, *words],
             cwd=folder,
@@ -68,8 +73,8 @@ class Codex:
         return terminal.pid, int(terminal.stdout.readline())
 
     def end(self, pid: int) -> None:
-        """A terminal closes."""
-        terminal = next(one for one in self._running if one.pid == pid)
+        """Kill a terminal."""
+        terminal = next(process for process in self._running if process.pid == pid)
         terminal.kill()
         terminal.communicate()
         self._running.remove(terminal)
@@ -77,7 +82,7 @@ class Codex:
     def loads(
         self, thread_id: str, folder: Path, port: int | None, *, status: str = "idle", **about: Any
     ) -> None:
-        """The server has loaded a conversation of the terminal on a port."""
+        """Add a loaded conversation that belongs to the terminal listening on `port`."""
         state = {"type": status, "activeFlags": about.pop("flags", [])}
         self.threads[thread_id] = {
             "id": thread_id,
@@ -91,7 +96,7 @@ class Codex:
         (self.home / "thread-writer-locks" / f"{thread_id}.lock").touch()
 
     def writes(self, thread_id: str, *lines: dict[str, Any]) -> None:
-        """Lines of a conversation's transcript."""
+        """Append lines to a conversation's transcript."""
         path = (
             self.home / "sessions" / "2026" / "12" / "24" / f"rollout-2026-12-24T14-35-03-{thread_id}.jsonl"
         )
@@ -100,7 +105,7 @@ class Codex:
             file.writelines(json.dumps(line) + "\n" for line in lines)
 
     def queued(self) -> list[list[str]]:
-        """What `codex queue` was called with, and the home that it had."""
+        """Return the arguments and CODEX_HOME of each `codex queue` call."""
         path = self.home / "queued.jsonl"
         return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
@@ -108,32 +113,32 @@ class Codex:
         """Start the background server."""
         short = Path(tempfile.mkdtemp(prefix="tc", dir="/tmp"))
         (self.home / "app-server-control" / "app-server-control.sock").symlink_to(short / "s")
-        self._server = unix_serve(self._talk, str(short / "s"), compression=None)
+        self._server = unix_serve(self._handle, str(short / "s"), compression=None)
         self._short = short
         threading.Thread(target=self._server.serve_forever).start()
 
     def close(self) -> None:
-        """End everything."""
+        """Stop all terminals and the server."""
         for terminal in list(self._running):
             self.end(terminal.pid)
         if self._server is not None:
             self._server.shutdown()
             shutil.rmtree(self._short)
 
-    def _talk(self, connection: ServerConnection) -> None:
+    def _handle(self, connection: ServerConnection) -> None:
         for line in connection:
-            asked = json.loads(line)
-            if "id" not in asked:
+            request = json.loads(line)
+            if "id" not in request:
                 connection.send(json.dumps({"method": "configWarning", "params": {"summary": "a notice"}}))
                 continue
-            method, params = asked["method"], asked["params"]
+            method, params = request["method"], request["params"]
             if method in self.unknown or params.get("threadId", "") not in {"", *self.threads}:
-                answer: dict[str, Any] = {"error": {"code": -32600, "message": "refused"}}
+                response: dict[str, Any] = {"error": {"code": -32600, "message": "refused"}}
             else:
-                answer = {"result": self._answer(method, params)}
-            connection.send(json.dumps({"id": asked["id"], **answer}))
+                response = {"result": self._result(method, params)}
+            connection.send(json.dumps({"id": request["id"], **response}))
 
-    def _answer(self, method: str, params: dict[str, Any]) -> dict[str, Any]:
+    def _result(self, method: str, params: dict[str, Any]) -> dict[str, Any]:
         thread_id = params.get("threadId", "")
         if method == "initialize":
             return {"userAgent": "stand-in"}

@@ -1,6 +1,7 @@
-"""A terminal application in raw mode with a composer, as agents have: it logs what reaches it, one JSON
-object a line. Its options make the scenes: chunked reads, an Enter that is ignored, a dialog, a draft, no
-brackets.
+"""A raw-mode terminal application with an agent-style input box (a composer).
+
+It logs its input as JSON lines. Options simulate chunked reads, an ignored Enter, a dialog, a hidden cursor,
+paste placeholders and missing bracketed paste support.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ PASTE_BEGIN, PASTE_END = b"\x1b[200~", b"\x1b[201~"
 
 
 class Composer:
-    """What a prompt is typed into."""
+    """The input box that prompts are typed into."""
 
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
@@ -30,10 +31,10 @@ class Composer:
         self.enters = 0
         self.pasted_at = 0.0
         self.dialog = options.dialog
-        self.log = open(options.log, "a", buffering=1)  # noqa: SIM115 - for the life of the process
-        self.rolls = random.Random(options.chunks)
+        self.log = open(options.log, "a", buffering=1)  # noqa: SIM115 - stays open until the process exits
+        self.rng = random.Random(options.chunks)
 
-    def say(self, **line: object) -> None:
+    def log_event(self, **line: object) -> None:
         self.log.write(json.dumps(line) + "\n")
 
     def draw(self) -> None:
@@ -53,14 +54,14 @@ class Composer:
     def enter(self) -> None:
         self.enters += 1
         if self.dialog:
-            self.say(event="chosen", choice="Yes")
+            self.log_event(event="chosen", choice="Yes")
             self.dialog = False
         elif self.enters <= self.options.deaf_enters:
-            self.say(event="ignored")
+            self.log_event(event="ignored")
         elif time.monotonic() - self.pasted_at < self.options.slow_paste:
-            self.text += "\n"  # agents take an Enter that comes soon after a paste for a part of it
+            self.text += "\n"  # agents treat an Enter right after a paste as part of the paste
         else:
-            self.say(event="submit", text=self.text)
+            self.log_event(event="submit", text=self.text)
             self.text = ""
 
     def take(self, data: bytes) -> None:
@@ -70,7 +71,7 @@ class Composer:
         self.draw()
 
     def step(self) -> bool:
-        """Take one thing of what waits; False: wait for more."""
+        """Consume one paste or key from the buffer. Return False if more input is needed."""
         if self.pasting:
             end = self.waiting.find(PASTE_END)
             if end < 0:
@@ -79,7 +80,7 @@ class Composer:
             self.waiting = self.waiting[end + len(PASTE_END) :]
             self.pasting = False
             self.pasted_at = time.monotonic()
-            self.say(event="paste", text=pasted)
+            self.log_event(event="paste", text=pasted)
             if not self.dialog:
                 self.text += pasted.replace("\r", "\n")
             return True
@@ -99,11 +100,11 @@ class Composer:
         if first == b"\x1b":
             found = re.match(rb"\x1b(\[[0-9;?]*[A-Za-z~])?", self.waiting)
             self.waiting = self.waiting[found.end() :]
-            self.say(event="escape")
+            self.log_event(event="escape")
             return True
         if first < b" " or first == b"\x7f":
             self.waiting = self.waiting[1:]
-            self.say(event="key", code=first[0])
+            self.log_event(event="key", code=first[0])
             if first == b"\x15":
                 self.text = ""
             return True
@@ -118,19 +119,19 @@ class Composer:
         if not self.options.no_brackets:
             os.write(1, b"\x1b[?2004h")
         self.draw()
-        self.say(event="start", pid=os.getpid())
+        self.log_event(event="start", pid=os.getpid())
         while True:
-            size = self.rolls.randint(1, 64) if self.options.chunks else 65_536
+            size = self.rng.randint(1, 64) if self.options.chunks else 65_536
             data = os.read(0, size)
             if not data:
                 return
             self.take(data)
             if self.options.chunks:
-                select.select([], [], [], self.rolls.random() / 5_000)
+                select.select([], [], [], self.rng.random() / 5_000)
 
 
 def main() -> None:
-    """Run until the terminal ends."""
+    """Run until the terminal closes."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--log", required=True)
     parser.add_argument("--chunks", type=int, default=0)

@@ -1,4 +1,4 @@
-"""What tests of the wake room share: a registry, a service, a daemon in a process, a private tmux server."""
+"""Shared wake fixtures: a gita registry, an in-process service, a daemon and a private tmux server."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ from tessera.wake.service import Service
 from tessera.wake.terminal_screen import Display
 
 HERE = Path(__file__).parent
-PATIENCE_SECONDS = 20.0
+TIMEOUT_SECONDS = 20.0
 
 
-def until(look: Callable[[], Any], what: str, seconds: float = PATIENCE_SECONDS) -> Any:
-    """The first true answer; a failure that says what was waited for when none comes."""
+def until(condition: Callable[[], Any], what: str, seconds: float = TIMEOUT_SECONDS) -> Any:
+    """Poll `condition` and return its first truthy result, or raise AssertionError on timeout."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        if answer := look():
-            return answer
+        if result := condition():
+            return result
         select.select([], [], [], 0.02)
     raise AssertionError(f"waited {seconds} s for {what}")
 
 
 def repositories(folder: Path, *names: str) -> Path:
-    """A registry file as gita writes it, with a repository for each name."""
+    """Create a repository for each name and return the path of a gita registry that lists them."""
     rows = []
     for name in names:
         path = folder / "repos" / name
@@ -54,8 +54,9 @@ def repositories(folder: Path, *names: str) -> Path:
 
 
 class Room:
-    """A service in this process on a scripted world. Every call runs on one event loop; no time passes
-    unless the world is told.
+    """An in-process wake service with a scripted clock.
+
+    All calls run on one event loop. Time passes only when the test advances it.
     """
 
     def __init__(self, folder: Path, world: World) -> None:
@@ -64,54 +65,54 @@ class Room:
         self.registry = repositories(folder, "api", "web")
         (folder / "state").mkdir(exist_ok=True)
         self._runner = asyncio.Runner()
-        self.service = self.do(self._begin())
+        self.service = self.do(self._start())
 
-    async def _begin(self) -> Service:
+    async def _start(self) -> Service:
         runtime = self.world.runtime()
         service = Service(self.folder / "state", Registry(self.registry, runtime), runtime)
         await service.start()
         return service
 
     def do(self, work: Any) -> Any:
-        """Run a coroutine to its end."""
+        """Run a coroutine to completion."""
         return self._runner.run(work)
 
     def call(self, op: str, **fields: Any) -> dict[str, Any]:
-        """One operation."""
+        """Call one operation and return its response."""
         request = {"op": op, "protocol": "0.1", **fields}
         return self.do(self.service.handle(request))
 
     def send(self, key: str = "k1", body: str = "hello", **fields: Any) -> dict[str, Any]:
-        """A wake for `api` from the operator."""
-        asked = {
+        """Send a wake from the operator to `api`."""
+        defaults = {
             "client_id": "c",
             "idempotency_key": key,
             "sender_repo": "operator",
             "target_repo": "api",
             "body": body,
         }
-        return self.call("send", **{**asked, **fields})
+        return self.call("send", **{**defaults, **fields})
 
     def file_endpoint(self, name: str = "f", **fields: Any) -> dict[str, Any]:
-        """Register a file that takes wakes for `api`."""
-        asked = {
+        """Register a file endpoint for `api`."""
+        defaults = {
             "name": name,
             "repos": ["api"],
             "kind": "file",
             "target": {"path": str(self.folder / f"{name}.txt")},
         }
-        return self.call("register", **{**asked, **fields})
+        return self.call("register", **{**defaults, **fields})
 
     def failing_endpoint(self, **fields: Any) -> dict[str, Any]:
-        """Register a command that fails, so that every attempt does."""
+        """Register a command endpoint whose every delivery attempt fails."""
         return self.file_endpoint("bad", kind="hook", target={"command": ["false"]}, **fields)
 
     def message(self, message_id: str) -> dict[str, Any]:
-        """A receipt."""
+        """Return a message with its delivery state."""
         return self.call("message", message_id=message_id)["message"]
 
     def step(self) -> None:
-        """Do everything that is due, and wait for its writers."""
+        """Process all due work and wait for the deliveries to finish."""
 
         async def step() -> None:
             await self.service.dispatcher.step()
@@ -120,14 +121,14 @@ class Room:
         self.do(step())
 
     def pass_seconds(self, seconds: float) -> None:
-        """Let time pass, then do what is due."""
+        """Advance the clock, then process due work."""
         self.world.pass_seconds(seconds)
         self.step()
 
     def reopen(self) -> None:
         """Restart the service on the same files."""
         self.do(self.service.close())
-        self.service = self.do(self._begin())
+        self.service = self.do(self._start())
 
     def close(self) -> None:
         self.do(self.service.close())
@@ -135,7 +136,7 @@ class Room:
 
 
 class Agent:
-    """An agent without a process: a composer in a terminal of ours, with a user who may type there too."""
+    """An in-memory agent with an input box that receives both wakes and user keystrokes."""
 
     def __init__(self, **settings: Any) -> None:
         self.display = Display(100, 10)
@@ -146,13 +147,13 @@ class Agent:
         self.draw()
 
     def draw(self) -> None:
-        """Show the composer."""
+        """Draw the input box."""
         mode = b"h" if self.pastes else b"l"
         shown = "> " + self.text.replace("\n", "\r\n  ")
         self.display.feed(b"\x1b[?2004" + mode + b"\x1b[H\x1b[2J" + shown.encode())
 
     def take(self, data: bytes) -> None:
-        """Read keys as an agent does: a paste is text, and Enter outside of one submits."""
+        """Process input like an agent: a paste is text, and Enter outside a paste submits."""
         for pasted, key in re.findall(r"\x1b\[200~(.*?)\x1b\[201~|(.)", data.decode(), re.DOTALL):
             if key == "\r":
                 self.submitted.append(self.text)
@@ -164,11 +165,11 @@ class Agent:
         self.draw()
 
     def type(self, keys: bytes, now_us: int) -> None:
-        """The user presses keys."""
+        """Simulate the user pressing keys."""
         self.take(self.keyboard.keys(keys, now_us))
 
     def deliver(self, message_id: str, text: str, now_us: int, lease_id: str = "l") -> Ended:
-        """One attempt to type a wake, from its begin to its end."""
+        """Run one complete attempt to type a wake and return its outcome."""
         ended: Any = self.keyboard.begin(message_id, lease_id, text, 12_000, now_us)
         while not isinstance(ended, Ended):
             now_us += 50_000
@@ -178,7 +179,7 @@ class Agent:
 
 
 class Daemon:
-    """`tessera wake serve` in a process of its own."""
+    """A `tessera wake serve` subprocess."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -198,7 +199,7 @@ class Daemon:
         return [sys.executable, "-m", "tessera.cli.main", "wake", *words]
 
     def start(self, **env: str) -> subprocess.Popen[str]:
-        """Start it and wait until it says that clients can connect."""
+        """Start the daemon and wait until it is listening."""
         self.process = self.popen(**env)
         line = self.process.stdout.readline()
         assert "listening" in line, line + self.process.stderr.read()
@@ -214,7 +215,7 @@ class Daemon:
         )
 
     def run(self, *words: str, code: int = 0, given: str | None = None) -> subprocess.CompletedProcess[str]:
-        """A command of `tessera wake` that must end with this exit code."""
+        """Run a `tessera wake` command and assert its exit code."""
         ran = subprocess.run(
             self.command(*words),
             env=self.env,
@@ -228,31 +229,31 @@ class Daemon:
         return ran
 
     def stop(self, number: int = signal.SIGTERM) -> tuple[int, str]:
-        """End it; its exit code and what it logged."""
+        """Stop the daemon and return its exit code and stderr."""
         process, self.process = self.process, None
         process.send_signal(number)
-        _, stderr = process.communicate(timeout=PATIENCE_SECONDS)
+        _, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
         return process.returncode, stderr
 
     def send(self, key: str, body: str = "hello", **fields: Any) -> dict[str, Any]:
-        asked = {"client_id": "c", "idempotency_key": key, "sender_repo": "operator", "target_repo": "api"}
-        return self.client.call("send", **{**asked, "body": body, **fields})
+        defaults = {"client_id": "c", "idempotency_key": key, "sender_repo": "operator", "target_repo": "api"}
+        return self.client.call("send", **{**defaults, "body": body, **fields})
 
     def register(self, kind: str, target: dict[str, Any], **fields: Any) -> dict[str, Any]:
-        asked = {"name": "e", "repos": ["api"], "kind": kind, "target": target}
-        return self.client.call("register", **{**asked, **fields})
+        defaults = {"name": "e", "repos": ["api"], "kind": kind, "target": target}
+        return self.client.call("register", **{**defaults, **fields})
 
     def message(self, message_id: str) -> dict[str, Any]:
         return self.client.call("message", message_id=message_id)["message"]
 
     def until_state(self, message_id: str, *wanted: str) -> dict[str, Any]:
-        """The receipt once it has reached one of these states."""
+        """Wait until the message is in one of the given states, and return it."""
 
-        def look() -> Any:
+        def poll() -> Any:
             message = self.message(message_id)
             return message if message["state"] in wanted else None
 
-        return until(look, f"{message_id} to be {wanted}")
+        return until(poll, f"{message_id} to be {wanted}")
 
     def close(self) -> None:
         if self.process is not None:
@@ -261,7 +262,7 @@ class Daemon:
 
 
 class Tmux:
-    """A tmux server of our own, which ends with the test."""
+    """A private tmux server that is stopped after the test."""
 
     def __init__(self, folder: Path) -> None:
         self.socket = str(folder / "t")
@@ -281,7 +282,7 @@ class Tmux:
         return ran.stdout.strip()
 
     def pane(self, *command: str, size: tuple[int, int] = (120, 40)) -> str:
-        """A new session that runs a command; its pane's id."""
+        """Run a command in a new session and return the pane id."""
         self.count += 1
         width, height = map(str, size)
         return self(
@@ -300,7 +301,7 @@ class Tmux:
         )
 
     def composer(self, *options: str, **settings: Any) -> tuple[str, Log]:
-        """A pane with our composer, once it is drawn; and its log."""
+        """Start `composer.py` in a pane, wait until it is drawn, and return the pane id and its log."""
         log = Log(self.folder / f"log{self.count}")
         pane = self.pane(
             sys.executable, str(HERE / "composer.py"), "--log", str(log.path), *options, **settings
@@ -316,7 +317,7 @@ class Tmux:
 
 
 class Log:
-    """What a target application has written down."""
+    """The JSON event log written by a fake terminal application."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -335,7 +336,7 @@ class Log:
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """A folder with a short name, for sockets."""
+    """Create a temporary directory whose path is short enough for Unix sockets."""
     path = Path(tempfile.mkdtemp(prefix="tw"))
     yield path
     shutil.rmtree(path, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""A stand-in for opencode's terminal: a program named `opencode`, with the server that `--port` gives it."""
+"""A fake `opencode` executable, including the HTTP server that `--port` enables."""
 
 from __future__ import annotations
 
@@ -12,65 +12,67 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
-STATE = Path(os.environ["HOME"]) / "state.json"  # what a test wants to be answered, and what was asked for
+STATE = Path(os.environ["HOME"]) / "state.json"  # canned responses, and the changes made by requests
 
 
 class Handler(BaseHTTPRequestHandler):
-    """The part of opencode's protocol that a wake needs."""
+    """The subset of opencode's HTTP API that wakes use."""
 
     def log_message(self, *_: object) -> None:
-        """Standard error is the tests' own."""
+        """Suppress request logging."""
 
     def do_GET(self) -> None:
-        """Conversations are told by the one used last."""
+        """Serve the current state, listing the most recently used conversation first."""
         state, url = json.loads(STATE.read_text()), urlsplit(self.path)
         conversations: dict[str, Any] = state["conversations"]
         if url.path == "/path":
-            self._say({"directory": os.getcwd()})
+            self._respond({"directory": os.getcwd()})
         elif url.path == "/global/health":
-            self._say({"healthy": True, "version": "1.19.5"})
+            self._respond({"healthy": True, "version": "1.19.5"})
         elif url.path in ("/permission", "/question"):
-            self._say(state.get(url.path, []))
+            self._respond(state.get(url.path, []))
         elif url.path == "/session/status":
-            self._say(state.get("turns", {}))
+            self._respond(state.get("turns", {}))
         elif url.path == "/session":
             assert parse_qs(url.query)["directory"] == [os.getcwd()]
-            newest = sorted(conversations.items(), key=lambda one: -one[1]["updated"])
-            self._say([{"id": name, "time": {"updated": one["updated"]}} for name, one in newest])
+            newest = sorted(conversations.items(), key=lambda item: -item[1]["updated"])
+            self._respond(
+                [{"id": name, "time": {"updated": conversation["updated"]}} for name, conversation in newest]
+            )
         elif found := re.fullmatch(r"/session/(\w+)/message", url.path):
             texts = conversations[found[1]]["texts"]
-            self._say(
+            self._respond(
                 [{"info": {"role": "user"}, "parts": [{"type": "text", "text": text}]} for text in texts]
             )
 
     def do_POST(self) -> None:
-        """A prompt counts as used now."""
+        """Create or select a conversation, or append a prompt to one."""
         state = json.loads(STATE.read_text())
         body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        answer: Any = True
+        response: Any = True
         if self.path == "/session":
             state["conversations"]["ses_new"] = {"updated": time.time() * 1_000, "texts": []}
-            answer = {"id": "ses_new", "time": {"updated": 0}}
+            response = {"id": "ses_new", "time": {"updated": 0}}
         elif self.path == "/tui/select-session":
             state["shown"] = body["sessionID"]
         elif state.get("refuses"):
-            self._say("no such model", 400)
+            self._respond("no such model", 400)
             return
         else:
             conversation = state["conversations"][self.path.split("/")[2]]
             conversation["texts"] += [part["text"] for part in body["parts"]]
-            answer = None
+            response = None
         STATE.write_text(json.dumps(state))
-        self._say(answer)
+        self._respond(response)
 
-    def _say(self, answer: Any, status: int = 200) -> None:
+    def _respond(self, response: Any, status: int = 200) -> None:
         password = os.environ.get("OPENCODE_SERVER_PASSWORD")
         if password and "authorization" not in self.headers:
             status = 401
-        self.send_response(status if answer is not None else 204)
+        self.send_response(status if response is not None else 204)
         self.end_headers()
-        if answer is not None:
-            self.wfile.write(json.dumps(answer).encode())
+        if response is not None:
+            self.wfile.write(json.dumps(response).encode())
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""An agent that never stays at its prompt: at random instants it opens an editor, a pager, a shell, a
-question or a password prompt in its own terminal, as agents do, holds a draft, or works without a composer.
+"""A fake agent that leaves its prompt at random times.
 
-Whatever a key does there leaves a trace in its folder.
+It opens an editor, pager, shell, question or password prompt in its terminal, holds a draft, or works without
+an input box. Any key that reaches those programs leaves a trace in its directory.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ WRITES = "autocmd TextChanged,TextChangedI,TextChangedP * silent! write"
 ANSWERS = "; open('answered', 'a').write(repr(answer))"
 QUESTION = "from prompt_toolkit import prompt; answer = prompt({!r})" + ANSWERS
 PASSWORD = "import getpass; answer = getpass.getpass('> ')" + ANSWERS
-SHELL = ["bash", "--noprofile", "--rcfile", "shellrc"]  # which notes every prompt that is shown
+SHELL = ["bash", "--noprofile", "--rcfile", "shellrc"]  # the rc file logs every prompt shown
 OPENED = {
     "vim": ["vim", "-n", "-u", "NONE", "-N", "-c", WRITES, "notes.md"],
     "nano": ["nano", "notes.md"],
@@ -38,53 +38,53 @@ OPENED = {
 
 
 class Restless(Composer):
-    """The composer, with a mind of its own."""
+    """A composer that switches to other programs and screens at random."""
 
     def __init__(self, options: argparse.Namespace) -> None:
         super().__init__(options)
-        self.rolls = random.Random(options.seed)
+        self.rng = random.Random(options.seed)
         self.cooked = termios.tcgetattr(0)
 
     def run(self) -> None:
-        """Until the terminal ends."""
+        """Run until the terminal closes."""
         signal.signal(signal.SIGTTOU, signal.SIG_IGN)
         tty.setraw(0)
-        self.say(event="start", pid=os.getpid())
+        self.log_event(event="start", pid=os.getpid())
         while True:
             self.show()
-            self.sit(self.rolls.expovariate(1 / 4))
-            scene = self.rolls.choice([*OPENED, "menu", "draft", "work"])
-            self.say(event="scene", name=scene)
+            self.read_keys(self.rng.expovariate(1 / 4))
+            scene = self.rng.choice([*OPENED, "menu", "draft", "work"])
+            self.log_event(event="scene", name=scene)
             if scene in OPENED:
-                self.open(OPENED[scene], self.rolls.uniform(0.1, 1.5))
+                self.open(OPENED[scene], self.rng.uniform(0.1, 1.5))
             elif scene == "menu":
                 self.dialog = True
                 self.draw()
-                self.sit(self.rolls.uniform(0.1, 1))
+                self.read_keys(self.rng.uniform(0.1, 1))
                 self.dialog = False
             elif scene == "work":
                 os.write(1, b"\x1b[H\x1b[2Jworking\r\n")
-                time.sleep(self.rolls.uniform(0.1, 1))
+                time.sleep(self.rng.uniform(0.1, 1))
             elif not self.text:
                 self.text = "half a draft"
                 self.draw()
-                self.sit(self.rolls.uniform(0.1, 1))
+                self.read_keys(self.rng.uniform(0.1, 1))
                 self.text = self.text.removeprefix("half a draft")
 
     def show(self) -> None:
-        """Take the terminal back."""
+        """Restore the terminal modes and redraw the input box."""
         os.write(1, b"\x1b[?1049l\x1b[?2004h\x1b[?25h")
         self.draw()
 
-    def sit(self, seconds: float) -> None:
-        """Read keys for a while."""
+    def read_keys(self, seconds: float) -> None:
+        """Read keys for `seconds`."""
         end = time.monotonic() + seconds
         while (left := end - time.monotonic()) > 0:
             if select.select([0], [], [], left)[0]:
                 self.take(os.read(0, 65_536))
 
     def open(self, command: list[str], seconds: float) -> None:
-        """Give the terminal to another program for a while."""
+        """Run another program in the terminal for at most `seconds`."""
         os.write(1, b"\x1b[?2004l\x1b[H\x1b[2J")
         termios.tcsetattr(0, termios.TCSADRAIN, self.cooked)
         program = subprocess.Popen(command)
@@ -97,12 +97,12 @@ class Restless(Composer):
             except subprocess.TimeoutExpired:
                 program.kill()
                 program.wait()
-        os.tcsetpgrp(0, os.getpgrp())  # a shell that was killed has not given it back
+        os.tcsetpgrp(0, os.getpgrp())  # a killed shell does not restore the foreground process group
         tty.setraw(0, termios.TCSADRAIN)
 
 
 def main() -> None:
-    """Run in a folder of its own."""
+    """Run the agent in the given directory."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--folder", type=Path, required=True)

@@ -1,4 +1,4 @@
-"""The agents' own ways: their command, their hooks, the tool over MCP, the file in a sandbox."""
+"""Agent integrations: command endpoints, hooks, the MCP tool and acknowledgement files."""
 
 from __future__ import annotations
 
@@ -29,40 +29,38 @@ sys.exit({code})
 """
 
 
-def program(path: Path, code: int = 0) -> Path:
-    """A stand-in for an agent's command, which logs its words; the log."""
+def fake_program(path: Path, code: int = 0) -> Path:
+    """Write a fake agent executable that logs its arguments, and return the log's path."""
     log = path.with_suffix(".log")
     path.write_text(FAKE_CODEX.format(python=sys.executable, log=str(log), code=code))
     path.chmod(0o755)
     return log
 
 
-def words(log: Path) -> list[list[str]]:
+def logged_args(log: Path) -> list[list[str]]:
     return [json.loads(line)["words"] for line in log.read_text().splitlines()] if log.exists() else []
 
 
-def test_command_endpoint(room: Room) -> None:
-    """A wake goes to an agent's command as one word, whole, and is never queued twice: what follows an
-    unanswered one only waits again.
-    """
+def test_command_endpoint_queues_a_wake_once(room: Room) -> None:
+    """The wake is passed as a single argument. Redelivery of an unacknowledged wake only waits again."""
     codex = room.folder / "codex"
-    log = program(codex)
+    log = fake_program(codex)
     target = {"command": [str(codex), "queue", "--thread=t1", "--message={text}"]}
     room.call("register", name="c", repos=["api"], kind="hook", target=target, harness="codex")
     sent = room.send(body="$(touch x); `id`\n--flag")
     room.step()
     room.pass_seconds(31)
     message = room.message(sent["message_id"])
-    assert [one["reason"] for one in message["attempts"]] == [None, "already_queued"]
-    ((_, thread, text),) = words(log)
+    assert [attempt["reason"] for attempt in message["attempts"]] == [None, "already_queued"]
+    ((_, thread, text),) = logged_args(log)
     assert thread == "--thread=t1"
     assert body_of(text.removeprefix("--message=")) == "$(touch x); `id`\n--flag"
 
 
-def test_command_that_fails(room: Room) -> None:
-    """An exit code, a missing program and an owner that has ended are reasons, each kept."""
+def test_command_failures_record_a_reason(room: Room) -> None:
+    """A non-zero exit code, a missing program and an exited owner each have their own reason."""
     codex = room.folder / "codex"
-    program(codex, code=3)
+    fake_program(codex, code=3)
     reasons = {}
     for name, command in (("fails", [str(codex), "{text}"]), ("missing", [str(room.folder / "none")])):
         endpoint = room.call(
@@ -93,7 +91,7 @@ def test_command_that_fails(room: Room) -> None:
 
 
 def test_command_reads_stdin(room: Room) -> None:
-    """A command without a blank for the text gets it on stdin."""
+    """A command without a `{text}` placeholder receives the wake on stdin."""
     out = room.folder / "stdin.txt"
     target = {"command": ["sh", "-c", f"cat > {out}"]}
     room.call("register", name="c", repos=["api"], kind="hook", target=target)
@@ -103,8 +101,9 @@ def test_command_reads_stdin(room: Room) -> None:
 
 
 def test_prompt_hook_acknowledges(daemon: Daemon, tmux: Tmux) -> None:
-    """The hook of the agent in a pane acknowledges the wake that its prompt holds, tells that it is busy,
-    and later that it is idle; a quoted wake of another endpoint stays as it is.
+    """The hook acknowledges the wake in the prompt and reports the agent's activity.
+
+    A quoted wake that belongs to another endpoint is not acknowledged.
     """
     daemon.start()
     pane, _ = tmux.composer()
@@ -134,7 +133,7 @@ def test_prompt_hook_acknowledges(daemon: Daemon, tmux: Tmux) -> None:
 
 
 def test_stop_hook_reads_the_transcript(daemon: Daemon) -> None:
-    """A wake that was taken up in the middle of a turn is acknowledged from the transcript at its end."""
+    """A wake received in the middle of a turn is acknowledged from the transcript when the turn ends."""
     daemon.start()
     endpoint = daemon.register("file", {"path": str(daemon.folder / "out.txt")})
     sent = daemon.send("k")
@@ -148,8 +147,8 @@ def test_stop_hook_reads_the_transcript(daemon: Daemon) -> None:
     assert daemon.message(sent["message_id"])["state"] == "acknowledged"
 
 
-def test_blocked_agent_is_left_alone(daemon: Daemon, tmux: Tmux) -> None:
-    """While a hook says that somebody is being asked, nothing is typed, whatever the screen shows."""
+def test_blocked_agent_gets_no_input(daemon: Daemon, tmux: Tmux) -> None:
+    """Nothing is typed while a hook reports a permission prompt, regardless of the screen."""
     daemon.start()
     pane, log = tmux.composer()
     endpoint = attach(daemon, tmux, pane, "--harness", "codex", "--ack-mode", "injected")
@@ -162,10 +161,10 @@ def test_blocked_agent_is_left_alone(daemon: Daemon, tmux: Tmux) -> None:
 
 
 def test_codex_session_becomes_an_endpoint(daemon: Daemon) -> None:
-    """A Codex session that starts in a known repository takes wakes through its own queue from then on."""
+    """A Codex session started in a known repository receives wakes through its own queue."""
     bin_folder = daemon.folder / "bin"
     bin_folder.mkdir()
-    log = program(bin_folder / "codex")
+    log = fake_program(bin_folder / "codex")
     daemon.env["PATH"] = f"{bin_folder}:{os.environ['PATH']}"
     daemon.start()
     start = {
@@ -178,8 +177,12 @@ def test_codex_session_becomes_an_endpoint(daemon: Daemon) -> None:
     assert (endpoint["kind"], endpoint["name"], endpoint["repos"]) == ("hook", "codex thread-1", ["api"])
     sent = daemon.send("k", "hello")
     daemon.until_state(sent["message_id"], "awaiting_ack")
-    assert words(log)[0][:2] == ["queue", "--thread=thread-1"]
-    prompt = {"hook_event_name": "UserPromptSubmit", "session_id": "thread-1", "prompt": words(log)[0][2]}
+    assert logged_args(log)[0][:2] == ["queue", "--thread=thread-1"]
+    prompt = {
+        "hook_event_name": "UserPromptSubmit",
+        "session_id": "thread-1",
+        "prompt": logged_args(log)[0][2],
+    }
     daemon.run("hook", "codex", given=json.dumps(prompt))
     assert daemon.message(sent["message_id"])["state"] == "acknowledged"
 
@@ -192,10 +195,8 @@ esac
 """
 
 
-def test_codex_is_called_as_its_session_has_it(daemon: Daemon) -> None:
-    """Codex is on the session's PATH alone, and has a configuration folder of its own: wakes go to that
-    queue. A run of `codex exec` becomes no endpoint.
-    """
+def test_codex_is_called_with_the_session_environment(daemon: Daemon) -> None:
+    """Wakes use the session's PATH and CODEX_HOME. A `codex exec` run does not become an endpoint."""
     daemon.start(PATH="/usr/bin:/bin")
     codex, log = daemon.folder / "bin" / "codex", daemon.folder / "queued"
     start = {"hook_event_name": "SessionStart", "session_id": "t1", "cwd": str(daemon.folder / "repos/api")}
@@ -218,7 +219,7 @@ def test_codex_is_called_as_its_session_has_it(daemon: Daemon) -> None:
 
 
 def test_hooks_are_installed_where_the_agent_reads_them(daemon: Daemon) -> None:
-    """The variables that move an agent's configuration move its hooks, too."""
+    """`install-hooks` honours CLAUDE_CONFIG_DIR and CODEX_HOME."""
     daemon.env |= {"CLAUDE_CONFIG_DIR": str(daemon.folder / "x"), "CODEX_HOME": str(daemon.folder / "y")}
     daemon.run("install-hooks", "claude", "--yes")
     daemon.run("install-hooks", "codex", "--yes")
@@ -232,22 +233,20 @@ def test_hooks_are_installed_where_the_agent_reads_them(daemon: Daemon) -> None:
     "given", ["", "[]", "nonsense", '{"hook_event_name": "Unknown"}', '{"hook_event_name": 7}']
 )
 def test_a_hook_never_fails(daemon: Daemon, given: str) -> None:
-    """Whatever an agent sends, and without a service too, a hook ends well and says nothing."""
+    """A hook exits silently with code 0 on any input, even without a service."""
     ran = daemon.run("hook", "claude", given=given)
     assert (ran.stdout, ran.stderr) == ("", "")
 
 
 @pytest.mark.parametrize("harness", ["claude", "codex"])
-def test_hooks_go_in_and_out(daemon: Daemon, harness: str) -> None:
-    """Installing adds our hooks beside others, shows it first, is done once, and is undone without a
-    trace.
-    """
+def test_hooks_are_installed_and_removed(daemon: Daemon, harness: str) -> None:
+    """Installation shows a preview, keeps other hooks, is idempotent and can be undone exactly."""
     path = daemon.folder / "settings.json"
     before = {"model": "x", "hooks": {"Stop": [{"hooks": [{"type": "command", "command": "beep"}]}]}}
     path.write_text(json.dumps(before))
     path.chmod(0o640)
-    asked = daemon.run("install-hooks", harness, "--settings", str(path), given="n\n", code=1)
-    assert f'"command": "{install_hooks.command(harness)}"' in asked.stderr
+    preview = daemon.run("install-hooks", harness, "--settings", str(path), given="n\n", code=1)
+    assert f'"command": "{install_hooks.command(harness)}"' in preview.stderr
     assert json.loads(path.read_text()) == before
     daemon.run("install-hooks", harness, "--settings", str(path), "--yes")
     after = json.loads(path.read_text())
@@ -261,20 +260,18 @@ def test_hooks_go_in_and_out(daemon: Daemon, harness: str) -> None:
 
 
 @pytest.mark.parametrize("content", ["{", "[]", '{"hooks": []}', '{"hooks": {"Stop": {}}}'])
-def test_settings_that_are_not_understood_stay(folder: Path, content: str) -> None:
-    """Settings of another shape are refused, not overwritten."""
+def test_malformed_settings_are_not_overwritten(folder: Path, content: str) -> None:
+    """A settings file with an unexpected structure is rejected and left unchanged."""
     path = folder / "settings.json"
     path.write_text(content)
-    with pytest.raises(TesseraError) as refused:
+    with pytest.raises(TesseraError) as raised:
         install_hooks.installed(agent_files.json_object(path), "claude")
-    assert refused.value.code == "invalid_request"
+    assert raised.value.code == "invalid_request"
     assert path.read_text() == content
 
 
-def test_tool_over_mcp(daemon: Daemon) -> None:
-    """The official client finds one tool and acknowledges with it; an unknown wake is an error it can
-    read.
-    """
+def test_mcp_tool_acknowledges(daemon: Daemon) -> None:
+    """The official MCP client can acknowledge a wake, and gets a readable error for an unknown one."""
     from mcp import Client, StdioServerParameters
     from mcp.client.stdio import stdio_client
 
@@ -287,8 +284,8 @@ def test_tool_over_mcp(daemon: Daemon) -> None:
         server = stdio_client(StdioServerParameters(command=command, args=rest, env=daemon.env))
         async with Client(server) as client:
             tools = [tool.name for tool in (await client.list_tools()).tools]
-            asked = {"message_id": sent["message_id"], "note": "got it"}
-            good = await client.call_tool("wake_ack", asked)
+            arguments = {"message_id": sent["message_id"], "note": "got it"}
+            good = await client.call_tool("wake_ack", arguments)
             unknown = await client.call_tool("wake_ack", {"message_id": "m_0000000000000000"})
             wrong = await client.call_tool("wake_ack", {"message_id": "anything"})
             return tools, good, unknown, wrong
@@ -304,36 +301,35 @@ def test_tool_over_mcp(daemon: Daemon) -> None:
 
 
 def test_file_in_the_workspace_acknowledges(daemon: Daemon) -> None:
-    """A file named like the wake in its repository acknowledges it and goes; links, other names and other
-    repositories' wakes do not count.
+    """A file named after the wake acknowledges it and is then removed.
+
+    Symlinks and files for another repository's wakes are ignored.
     """
     daemon.start()
     daemon.register("file", {"path": str(daemon.folder / "out.txt")})
     daemon.register("file", {"path": str(daemon.folder / "web.txt")}, name="w", repos=["web"])
     sent, other = daemon.send("k"), daemon.send("k2", target_repo="web")
     api = daemon.folder / "repos" / "api"
-    strange = ack_files.leave(api, other["message_id"])
+    unrelated = ack_files.leave(api, other["message_id"])
     (api / ".tessera" / "acks" / "m_ffffffffffffffff").symlink_to("/etc/passwd")
     left = ack_files.leave(api, sent["message_id"])
     message = daemon.until_state(sent["message_id"], "acknowledged")
     assert (message["ack_source"], message["ack_by"]) == ("file", "api")
-    until(lambda: not left.exists(), "the file to go")
-    assert strange.exists()
+    until(lambda: not left.exists(), "the file to be removed")
+    assert unrelated.exists()
     assert daemon.message(other["message_id"])["state"] == "awaiting_ack"
 
 
-def test_acknowledging_in_a_sandbox(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where no socket may be opened, `wake ack` leaves the file instead and says so; without a service it
-    says that there is none.
-    """
+def test_ack_falls_back_to_a_file_in_a_sandbox(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`wake ack` writes a file if sockets are forbidden, but fails if no service is running."""
     daemon.run("ack", "m_0123456789abcdef", code=1)
     daemon.start()
     code = """
 import errno, socket
-class Kept(socket.socket):
+class Forbidden(socket.socket):
     def connect(self, path):
         raise PermissionError(errno.EPERM, "Operation not permitted")
-socket.socket = Kept
+socket.socket = Forbidden
 from tessera.cli.main import main
 main(["wake", "ack", "m_0123456789abcdef"])
 """
@@ -349,8 +345,8 @@ main(["wake", "ack", "m_0123456789abcdef"])
     assert (daemon.folder / ".tessera" / "acks" / "m_0123456789abcdef").exists()
 
 
-def test_acknowledgements_of_nothing(room: Room) -> None:
-    """An unknown wake cannot be acknowledged, and a note has its limit in bytes."""
+def test_invalid_acknowledgements_are_rejected(room: Room) -> None:
+    """An unknown wake cannot be acknowledged, and the note's size limit is measured in bytes."""
     room.file_endpoint()
     sent = room.send()
     with pytest.raises(NotFound):

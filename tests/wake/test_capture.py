@@ -1,4 +1,4 @@
-"""The capture file and its replay: what is in it, what a replay sends, and what a damaged file costs."""
+"""The capture file: its contents, replay, and recovery from damage."""
 
 from __future__ import annotations
 
@@ -15,13 +15,14 @@ def ids(capture: Path) -> list[str]:
     return [json.loads(line)["message_id"] for line in capture.read_text().splitlines()]
 
 
-def counted(daemon: Daemon, path: Path, *words: str, code: int = 0) -> dict[str, int]:
+def replay_counts(daemon: Daemon, path: Path, *words: str, code: int = 0) -> dict[str, int]:
     return json.loads(daemon.run("replay", str(path), "--json", *words, code=code).stdout)
 
 
-def test_a_replay_of_the_services_own_capture(daemon: Daemon) -> None:
-    """A replay of the file that the service appends to sends each original once and ends, and no later replay
-    sends anything: neither of the file nor of a copy that holds replayed wakes.
+def test_replaying_the_live_capture_sends_each_wake_once(daemon: Daemon) -> None:
+    """Replaying the file that the service appends to terminates, and later replays send nothing.
+
+    This also holds for a copy that contains the replayed wakes.
     """
     daemon.start()
     out = daemon.folder / "out.txt"
@@ -29,22 +30,20 @@ def test_a_replay_of_the_services_own_capture(daemon: Daemon) -> None:
     sent = [daemon.send(f"k{number}", f"hello {number}") for number in range(2)]
     capture = daemon.folder / "state" / "capture.jsonl"
 
-    assert counted(daemon, capture, "--dry-run") == {"would_send": 2}
-    assert counted(daemon, capture) == {"sent": 2}
-    assert counted(daemon, capture, "--dry-run") == {"deduplicated": 4}
-    assert counted(daemon, capture) == {"deduplicated": 4}
+    assert replay_counts(daemon, capture, "--dry-run") == {"would_send": 2}
+    assert replay_counts(daemon, capture) == {"sent": 2}
+    assert replay_counts(daemon, capture, "--dry-run") == {"deduplicated": 4}
+    assert replay_counts(daemon, capture) == {"deduplicated": 4}
     copy = shutil.copy(capture, daemon.folder / "copy.jsonl")
-    assert counted(daemon, copy) == {"deduplicated": 4}
+    assert replay_counts(daemon, copy) == {"deduplicated": 4}
 
-    assert ids(capture)[:2] == [one["message_id"] for one in sent]
+    assert ids(capture)[:2] == [message["message_id"] for message in sent]
     daemon.until_state(ids(capture)[-1], "injected")
     assert out.read_text().count("\nhello ") == 4
 
 
-def test_a_replay_of_replays_elsewhere(daemon: Daemon) -> None:
-    """A capture in which one wake was replayed again and again, each time under the id of the one before,
-    holds one original: another service gets it once.
-    """
+def test_chain_of_replays_counts_as_one_wake(daemon: Daemon) -> None:
+    """A wake that was replayed repeatedly, each time keyed by the previous id, is sent only once."""
     daemon.start()
     daemon.register("file", {"path": str(daemon.folder / "out.txt")})
     wake = {"client_id": "cli", "sender_repo": "operator", "target_repo": "api", "body": "once"}
@@ -56,14 +55,12 @@ def test_a_replay_of_replays_elsewhere(daemon: Daemon) -> None:
     path = daemon.folder / "loop.jsonl"
     path.write_text("".join(json.dumps(line) + "\n" for line in lines))
 
-    assert counted(daemon, path, "--dry-run") == {"would_send": 1, "deduplicated": 4}
-    assert counted(daemon, path) == {"sent": 1, "deduplicated": 4}
+    assert replay_counts(daemon, path, "--dry-run") == {"would_send": 1, "deduplicated": 4}
+    assert replay_counts(daemon, path) == {"sent": 1, "deduplicated": 4}
 
 
-def test_a_dry_run_says_what_a_replay_would_do(daemon: Daemon) -> None:
-    """A line that the service would refuse is refused in a dry run too, with the same words, and a dry run
-    stores nothing. A file saved on Windows is read as well.
-    """
+def test_dry_run_predicts_the_replay(daemon: Daemon) -> None:
+    """A dry run reports the same errors as a replay and stores nothing. A BOM and CRLF are accepted."""
     daemon.start()
     daemon.register("file", {"path": str(daemon.folder / "out.txt")})
     path = daemon.folder / "lines.jsonl"
@@ -89,10 +86,8 @@ def test_a_dry_run_says_what_a_replay_would_do(daemon: Daemon) -> None:
     [b"\n", b"\n\n  \n", b"a note of mine\n", b'{"message_id": "m_elsewhere"}\n', b'{"message_id": 7}\n',
      b"[1]\n", b"\xff\xfe\n", b'{"message_id": "m_cut', b"\n{"],
 )  # fmt: skip
-def test_a_foreign_end(room: Room, tail: bytes) -> None:
-    """Whatever stands at the end of the capture, the service starts, loses no line of its own, writes none a
-    second time, and goes on.
-    """
+def test_trailing_garbage_is_tolerated(room: Room, tail: bytes) -> None:
+    """The service starts and neither loses nor duplicates a line, whatever ends the capture file."""
     room.file_endpoint()
     sent = [room.send("k1")["message_id"], room.send("k2")["message_id"]]
     capture = room.folder / "state" / "capture.jsonl"
@@ -104,13 +99,13 @@ def test_a_foreign_end(room: Room, tail: bytes) -> None:
 
     lines = capture.read_bytes().splitlines()
     assert [line for line in lines if b'"idempotency_key"' in line] == [
-        line for line in lines if any(one.encode() in line for one in sent)
+        line for line in lines if any(message.encode() in line for message in sent)
     ]
-    assert [capture.read_bytes().count(one.encode()) for one in sent] == [1, 1, 1]
+    assert [capture.read_bytes().count(message.encode()) for message in sent] == [1, 1, 1]
 
 
-def test_a_last_line_without_its_end(room: Room) -> None:
-    """An editor that takes the last line's end away loses nothing."""
+def test_missing_final_newline_is_tolerated(room: Room) -> None:
+    """No line is lost if an editor strips the final newline."""
     room.file_endpoint()
     first = room.send("k1")["message_id"]
     capture = room.folder / "state" / "capture.jsonl"
@@ -121,14 +116,12 @@ def test_a_last_line_without_its_end(room: Room) -> None:
     assert ids(capture) == [first, second]
 
 
-def test_a_capture_that_cannot_be_written(room: Room, caplog: pytest.LogCaptureFixture) -> None:
-    """A capture that cannot be written holds up no wake: the log says so, and its lines are written once it
-    can be again, in order.
-    """
+def test_unwritable_capture_does_not_block_wakes(room: Room, caplog: pytest.LogCaptureFixture) -> None:
+    """The error is logged, and the missing lines are written in order once the file is writable."""
     room.file_endpoint()
     capture = room.folder / "state" / "capture.jsonl"
     sent = [room.send("k1")["message_id"]]
-    run_blocking = capture.rename(capture.with_suffix(".aside"))
+    backup = capture.rename(capture.with_suffix(".aside"))
     capture.mkdir()
     sent.append(room.send("k2")["message_id"])
     room.reopen()
@@ -136,7 +129,7 @@ def test_a_capture_that_cannot_be_written(room: Room, caplog: pytest.LogCaptureF
     assert f"cannot write the capture file {capture}: Is a directory" in caplog.text
 
     capture.rmdir()
-    run_blocking.rename(capture)
+    backup.rename(capture)
     sent.append(room.send("k4")["message_id"])
 
     assert ids(capture) == sent

@@ -1,4 +1,4 @@
-"""Those who talk to the service: subscribers, the adapter, clients of another version, capture and replay."""
+"""Clients of the wake service: subscribers, the adapter, version checks and replay."""
 
 from __future__ import annotations
 
@@ -22,10 +22,8 @@ from tessera.wake.protocol import REQUIRED
 from tests.wake.conftest import Daemon
 
 
-def test_subscription(daemon: Daemon) -> None:
-    """A subscriber sees a wake's whole life as it happens, without its text, and can go on from any
-    number.
-    """
+def test_subscription_streams_events_and_resumes(daemon: Daemon) -> None:
+    """A subscriber sees a wake's events without its body, and can resume from any sequence number."""
     daemon.start()
     endpoint = daemon.register("file", {"path": str(daemon.folder / "out.txt")})
     events = daemon.client.follow(after=0)
@@ -36,9 +34,14 @@ def test_subscription(daemon: Daemon) -> None:
         seen.append(event)
         if event["event"] == "awaiting_ack":
             break
-    assert [one["event"] for one in seen] == ["endpoint_registered", "admitted", "claimed", "awaiting_ack"]
+    assert [event["event"] for event in seen] == [
+        "endpoint_registered",
+        "admitted",
+        "claimed",
+        "awaiting_ack",
+    ]
     assert "secret text" not in json.dumps(seen)
-    assert {one["message_id"] for one in seen[1:]} == {sent["message_id"]}
+    assert {event["message_id"] for event in seen[1:]} == {sent["message_id"]}
     again = daemon.client.follow(
         after=seen[1]["seq"], types=["awaiting_ack"], endpoint_id=endpoint["endpoint_id"]
     )
@@ -46,18 +49,16 @@ def test_subscription(daemon: Daemon) -> None:
     assert next(again) == seen[3]
 
 
-def test_adapter(daemon: Daemon) -> None:
-    """The adapter wakes exactly one live endpoint, by lease and trigger, and the same request is the same
-    wake, also across a restart of the service.
-    """
+def test_adapter_is_idempotent(daemon: Daemon) -> None:
+    """The adapter wakes exactly one live endpoint per lease and trigger, even across a restart."""
     daemon.start()
     adapter = CoordinationEngineAdapter(daemon.socket)
     request = WakeRequest("api", "look at it", "lease-1", "trigger-1", metadata={"why": "ready"})
     with pytest.raises(Unavailable):
         adapter.wake(request)
-    one = daemon.register("file", {"path": str(daemon.folder / "one.txt")}, name="one")
+    first = daemon.register("file", {"path": str(daemon.folder / "one.txt")}, name="one")
     receipt = adapter.wake(request)
-    assert (receipt.endpoint_id, receipt.deduplicated) == (one["endpoint_id"], False)
+    assert (receipt.endpoint_id, receipt.deduplicated) == (first["endpoint_id"], False)
     daemon.until_state(receipt.message_id, "awaiting_ack")
     daemon.stop()
     daemon.start()
@@ -66,18 +67,21 @@ def test_adapter(daemon: Daemon) -> None:
     message = daemon.message(receipt.message_id)
     assert message["metadata"] == {"why": "ready", "lease_id": "lease-1", "trigger_id": "trigger-1"}
     assert (message["correlation_id"], message["sender_repo"]) == ("trigger-1", "coordination-engine")
-    two = daemon.register("file", {"path": str(daemon.folder / "two.txt")}, name="two")
+    second = daemon.register("file", {"path": str(daemon.folder / "two.txt")}, name="two")
     other = WakeRequest("api", "next", "lease-2", "trigger-2")
     with pytest.raises(AmbiguousEndpoint):
         adapter.wake(other)
     assert adapter.wake(request).message_id == receipt.message_id
-    named = adapter.wake(WakeRequest("api", "next", "lease-2", "trigger-2", endpoint_id=two["endpoint_id"]))
-    assert named.endpoint_id == two["endpoint_id"]
+    named = adapter.wake(
+        WakeRequest("api", "next", "lease-2", "trigger-2", endpoint_id=second["endpoint_id"])
+    )
+    assert named.endpoint_id == second["endpoint_id"]
 
 
-def test_an_adapter_that_lost_the_answer(daemon: Daemon) -> None:
-    """The same request gives its message also when nobody is live any more, and moves it to the endpoint that
-    comes next. A repository that gita does not know is told as that.
+def test_adapter_retry_returns_the_original_message(daemon: Daemon) -> None:
+    """A retry succeeds without a live endpoint, and moves the wake to the next endpoint that registers.
+
+    A repository unknown to gita raises UnknownRepo.
     """
     daemon.start()
     adapter = CoordinationEngineAdapter(daemon.socket)
@@ -106,16 +110,14 @@ def test_an_adapter_that_lost_the_answer(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize(
-    ("pong", "refusal"),
+    ("pong", "error_type"),
     [
         ({"protocols": ["1.0"], "capabilities": list(REQUIRED)}, ProtocolMismatch),
         ({"protocols": ["0.9"], "capabilities": ["idempotent_send_v1"]}, MissingCapability),
     ],
 )
-def test_client_stops_before_admission(daemon: Daemon, pong: dict, refusal: type[Exception]) -> None:
-    """Of a service with another major version or without a required capability, a client asks nothing
-    more.
-    """
+def test_client_stops_before_admission(daemon: Daemon, pong: dict, error_type: type[Exception]) -> None:
+    """A client sends nothing after the ping if the major version differs or a capability is missing."""
     (daemon.folder / "run").mkdir(mode=0o700)
     with socket.socket(socket.AF_UNIX) as other:
         other.bind(str(daemon.socket))
@@ -123,31 +125,29 @@ def test_client_stops_before_admission(daemon: Daemon, pong: dict, refusal: type
         code = (
             "import sys; sys.path.insert(0, sys.argv[1]); from tessera.wake import *\n"
             "try: CoordinationEngineAdapter(sys.argv[2]).wake(WakeRequest('api', 'x', 'l', 't'))\n"
-            "except WakeError as refusal: print(type(refusal).__name__)"
+            "except WakeError as error: print(type(error).__name__)"
         )
-        asking = subprocess.Popen(
+        client = subprocess.Popen(
             [sys.executable, "-c", code, "", str(daemon.socket)], stdout=subprocess.PIPE
         )
         connection, _ = other.accept()
         with connection, connection.makefile("rb") as lines:
             assert json.loads(lines.readline())["op"] == "ping"
             connection.sendall(json.dumps({"ok": True, **pong}).encode() + b"\n")
-        assert asking.communicate(timeout=20)[0].decode().strip() == refusal.__name__
+        assert client.communicate(timeout=20)[0].decode().strip() == error_type.__name__
         other.settimeout(0.1)
         with pytest.raises(TimeoutError):
             other.accept()
 
 
 def test_capture_and_replay(daemon: Daemon) -> None:
-    """Every admitted wake is in the capture; replaying it sends each once however often, and a line that
-    a death left out is there after the next start.
-    """
+    """Every admitted wake is captured, replay is idempotent, and startup restores truncated lines."""
     daemon.start()
     daemon.register("file", {"path": str(daemon.folder / "out.txt")})
     capture = daemon.folder / "state" / "capture.jsonl"
     sent = [daemon.send(f"k{number}", f"body {number}") for number in range(3)]
     lines = [json.loads(line) for line in capture.read_text().splitlines()]
-    assert [line["message_id"] for line in lines] == [one["message_id"] for one in sent]
+    assert [line["message_id"] for line in lines] == [message["message_id"] for message in sent]
     copy = daemon.folder / "copy.jsonl"
     foreign = '{"sender_repo": "operator", "target_repo": "api", "body": "from elsewhere"}'
     copy.write_text(capture.read_text() + '{"body": "no sender"}\n' + foreign + "\n")
@@ -165,9 +165,9 @@ def test_capture_and_replay(daemon: Daemon) -> None:
     assert capture.read_bytes() == whole
 
 
-def test_a_lone_request_error(daemon: Daemon) -> None:
-    """A wrong field is refused with its name, over the wire as in the library."""
+def test_invalid_field_is_named_in_the_error(daemon: Daemon) -> None:
+    """The field name survives the round trip over the socket."""
     daemon.start()
-    with pytest.raises(InvalidRequest) as refused:
+    with pytest.raises(InvalidRequest) as raised:
         daemon.client.call("history", limit=201)
-    assert refused.value.extra["field"] == "limit"
+    assert raised.value.extra["field"] == "limit"

@@ -1,4 +1,4 @@
-"""Codex's sessions are found as its server and its files tell them, and take wakes from its own queue."""
+"""Discovery of Codex sessions through its server and files, and delivery through its queue."""
 
 from __future__ import annotations
 
@@ -50,16 +50,18 @@ def taken(session: Session, *message_ids: str) -> set[str]:
     return asyncio.run(codex.taken(session, message_ids))
 
 
-def user(text: str) -> dict[str, object]:
+def user_message(text: str) -> dict[str, object]:
     return {
         "type": "response_item",
         "payload": {"type": "message", "role": "user", "content": [{"text": text}]},
     }
 
 
-def test_a_session_is_what_an_open_terminal_shows(program: Codex, folder: Path) -> None:
-    """The server still knows a conversation a minute after its terminal has ended or has begun another one.
-    It also has conversations of its own, and of agents that a session started."""
+def test_only_the_displayed_conversation_is_a_session(program: Codex, folder: Path) -> None:
+    """Closed, replaced, ephemeral and subagent conversations are not sessions.
+
+    The server keeps listing a conversation for a minute after its terminal exits or starts a new one.
+    """
     program.serve()
     pid, port = program.open(folder=folder)
     ended, old_port = program.open(folder=folder)
@@ -76,37 +78,36 @@ def test_a_session_is_what_an_open_terminal_shows(program: Codex, folder: Path) 
 
 
 @pytest.mark.parametrize(
-    ("status", "flags", "doing"),
+    ("status", "flags", "expected"),
     [
         ("active", [], "busy"),
         ("active", ["waitingOnApproval"], "blocked"),
         ("systemError", [], "idle"),
     ],
 )
-def test_the_server_tells_what_a_session_is_doing(
-    program: Codex, folder: Path, status: str, flags: list[str], doing: str
+def test_status_comes_from_the_server(
+    program: Codex, folder: Path, status: str, flags: list[str], expected: str
 ) -> None:
-    """A turn under way is busy, a question to the person blocks, a failed turn leaves it idle."""
+    """A running turn is busy, a pending approval is blocked, and a failed turn is idle."""
     program.serve()
     _, port = program.open(folder=folder)
     program.loads("t", folder, port, status=status, flags=flags)
-    assert [one.status for one in found(program)] == [doing]
+    assert [session.status for session in found(program)] == [expected]
 
 
-def test_a_release_that_tells_no_port_is_believed_by_its_folder(program: Codex, folder: Path) -> None:
-    """The conversation counts as open while a terminal works in its folder."""
+def test_session_without_a_port_is_matched_by_directory(program: Codex, folder: Path) -> None:
+    """A conversation counts as open while a terminal runs in its directory."""
     program.serve()
     pid, _ = program.open(folder=folder)
     program.loads("t", folder, None)
     program.loads("elsewhere", folder.parent, None)
-    assert [(one.session_id, one.pid) for one in found(program)] == [("t", pid)]
+    assert [(session.session_id, session.pid) for session in found(program)] == [("t", pid)]
 
 
-def test_a_terminal_without_the_server_is_found_by_the_file_that_it_holds(
-    program: Codex, folder: Path
-) -> None:
-    """It takes wakes once the person has sent something; before, a wake says why it waits. `codex exec` holds
-    such a file too, and loses what is queued.
+def test_terminal_without_a_server_is_found_by_its_lock_file(program: Codex, folder: Path) -> None:
+    """The session accepts wakes only after the user's first message, and reports that as the reason.
+
+    `codex exec` also holds a lock file, but is excluded because it drops queued messages.
     """
     pid, _ = program.open("--no-daemon", folder=folder, locks="t a-helper before-new")
     os.utime(program.home / "thread-writer-locks" / "before-new.lock", (1, 1))
@@ -124,8 +125,8 @@ def test_a_terminal_without_the_server_is_found_by_the_file_that_it_holds(
     assert (session.folder, session.version) == (str(elsewhere), "0.177.3")
 
 
-def test_the_program_of_the_session_is_called_with_its_home(program: Codex, folder: Path) -> None:
-    """Neither the service's PATH nor its CODEX_HOME matters. What Codex refuses was not delivered."""
+def test_delivery_uses_the_session_executable_and_home(program: Codex, folder: Path) -> None:
+    """The service's PATH and CODEX_HOME are ignored. A message that Codex rejects is not delivered."""
     program.serve()
     pid, port = program.open(folder=folder)
     program.loads("t", folder, port)
@@ -142,18 +143,19 @@ def test_the_program_of_the_session_is_called_with_its_home(program: Codex, fold
     assert deliver(session) == Result(states.LOST, "owner_ended")
 
 
-def test_a_wake_is_taken_once_the_transcript_gives_it_to_the_model(program: Codex, folder: Path) -> None:
-    """Codex writes it there when the turn begins."""
+def test_wake_is_taken_once_it_is_in_the_transcript(program: Codex, folder: Path) -> None:
+    """Codex writes the wake to the transcript when the turn starts."""
     program.open("--no-daemon", folder=folder, locks="t")
     [session] = found(program)
     assert taken(session, ONE, TWO) == set()
-    program.writes("t", {"type": "session_meta", "payload": {}}, user(frame(ONE, "web", "Look")))
+    program.writes("t", {"type": "session_meta", "payload": {}}, user_message(frame(ONE, "web", "Look")))
     assert taken(session, ONE, TWO) == {ONE}
 
 
-def test_a_wake_that_codex_holds_back_is_let_go(program: Codex, folder: Path) -> None:
-    """After an interrupted turn Codex keeps its queue until the person sends something. A wake does not wait
-    for that, but the person's own messages do, and so does a wake among them.
+def test_wake_held_in_the_queue_is_started(program: Codex, folder: Path) -> None:
+    """A wake is started when Codex pauses its queue after an interrupted turn.
+
+    A queue that also contains the user's own messages is left alone.
     """
     program.serve()
     _, port = program.open(folder=folder)
@@ -164,14 +166,14 @@ def test_a_wake_that_codex_holds_back_is_let_go(program: Codex, folder: Path) ->
     assert taken(session, ONE) == set()
     assert program.started == []
     program.queues["t"] = [first, second]
-    assert taken(session, TWO) == set()  # another wake is the first one
+    assert taken(session, TWO) == set()  # another wake is ahead of it
     assert program.started == []
     assert taken(session, ONE, TWO) == set()
     assert program.started == [first]
 
 
-def test_an_unknown_protocol_is_told(program: Codex, folder: Path, daemon: Daemon) -> None:
-    """`wake doctor` shows it; without a server there is nothing to tell."""
+def test_unknown_protocol_is_reported(program: Codex, folder: Path, daemon: Daemon) -> None:
+    """`wake doctor` reports an unsupported method, and reports nothing if no server is running."""
     assert codex.diagnose(program.home) is None
     program.serve()
     _, port = program.open(folder=folder)
@@ -185,15 +187,16 @@ def test_an_unknown_protocol_is_told(program: Codex, folder: Path, daemon: Daemo
     assert found(program) == []
 
 
-def test_the_home_is_where_codex_looks() -> None:
-    """`CODEX_HOME` wins over the user's home."""
+def test_codex_home_overrides_home() -> None:
+    """`CODEX_HOME` takes precedence over the user's home directory."""
     assert codex.home_of({"HOME": "/u/ana"}) == Path("/u/ana/.codex")
     assert codex.home_of({"HOME": "/u/ana", "CODEX_HOME": "/x"}) == Path("/x")
 
 
-def test_hooks_below_the_server_speak_for_no_terminal(program: Codex, daemon: Daemon) -> None:
-    """The server hands them the variables of the terminal that has started it. A session that the service
-    does not know changes nothing there.
+def test_hooks_run_by_the_server_ignore_inherited_endpoint(program: Codex, daemon: Daemon) -> None:
+    """A hook for an unknown session does not affect the endpoint in the server's environment.
+
+    The server inherits that environment from the terminal that started it.
     """
     daemon.start()
     endpoint_id = daemon.register("file", {"path": str(daemon.folder / "out.txt")})["endpoint_id"]
@@ -209,9 +212,10 @@ def test_hooks_below_the_server_speak_for_no_terminal(program: Codex, daemon: Da
     assert activity(hook[2:]) == "blocked"
 
 
-def test_an_earlier_codex_is_known_by_its_hook(program: Codex, daemon: Daemon) -> None:
-    """Its server does not tell of its sessions. The queue of each is called by the program's full path and
-    with its home, though the service has neither. A run of `codex exec` is no endpoint.
+def test_older_codex_is_registered_by_its_hook(program: Codex, daemon: Daemon) -> None:
+    """A Codex whose server does not list sessions is registered by its SessionStart hook.
+
+    The service calls it by full path and with its own CODEX_HOME. `codex exec` is not an endpoint.
     """
     daemon.start(PATH=os.defpath)
     folder = daemon.folder / "repos" / "api"
@@ -229,9 +233,10 @@ def test_an_earlier_codex_is_known_by_its_hook(program: Codex, daemon: Daemon) -
     assert (thread, home) == ("--thread=t", str(program.home))
 
 
-def test_hooks_are_written_where_the_agent_looks(daemon: Daemon) -> None:
-    """The agents' own variables name the folder. Codex has a hook for an interrupted turn, and warns of one
-    that may take longer than three seconds at a session's end.
+def test_installed_hooks_match_each_agent(daemon: Daemon) -> None:
+    """Hooks go into each agent's configured directory.
+
+    Codex also gets an Interrupt hook, and a SessionEnd timeout of 3 seconds because it warns about more.
     """
     home = daemon.folder / "home"
     daemon.env |= {"CODEX_HOME": str(home), "CLAUDE_CONFIG_DIR": str(home)}
@@ -244,5 +249,5 @@ def test_hooks_are_written_where_the_agent_looks(daemon: Daemon) -> None:
 
 
 def _with_program(session: Session, program: Codex) -> Session:
-    """A script is run by Python; the real program is a file of its own."""
+    """Point the session at the fake script, since its process reports Python as the executable."""
     return replace(session, executable=str(program.program))

@@ -1,4 +1,4 @@
-"""The commands, the units, and what operators see when something is wrong."""
+"""The `tessera wake` commands, the service unit files and their error output."""
 
 from __future__ import annotations
 
@@ -23,10 +23,8 @@ from tests.wake.test_tmux import attach, until_deferred
 ROOT = Path(__file__).parents[2]
 
 
-def test_a_wake_from_the_command_line(daemon: Daemon) -> None:
-    """Attach, send, show, list, acknowledge: each command says what the service says, in words and in
-    JSON.
-    """
+def test_attach_send_show_and_ack(daemon: Daemon) -> None:
+    """The basic commands report the service's state as text and as JSON."""
     daemon.start()
     out = daemon.folder / "out.txt"
     endpoint = daemon.run("attach", "--repo", "api", "--file", str(out)).stdout.strip()
@@ -46,17 +44,15 @@ def test_a_wake_from_the_command_line(daemon: Daemon) -> None:
     )
     assert len(daemon.run("history", "--state", "acknowledged").stdout.splitlines()) == 2
     listed = json.loads(daemon.run("history", "--oldest-first", "--json").stdout)["messages"]
-    assert [one["message_id"] for one in listed] == [sent["message_id"], written["message_id"]]
+    assert [message["message_id"] for message in listed] == [sent["message_id"], written["message_id"]]
     assert daemon.run("detach", endpoint).stdout.startswith("detached")
 
 
-def test_refusals_of_the_command_line(daemon: Daemon) -> None:
-    """Without a service, with wrong usage and with a refusal a command ends with 1 or 2 and says what to
-    do.
-    """
-    said = daemon.run("send", "api", "-m", "x", code=1).stderr
-    assert said.startswith("error: no_service: ")
-    assert "tessera wake serve" in said
+def test_command_errors_have_exit_codes_and_hints(daemon: Daemon) -> None:
+    """A missing service or rejected request exits with 1, and a usage error exits with 2."""
+    stderr = daemon.run("send", "api", "-m", "x", code=1).stderr
+    assert stderr.startswith("error: no_service: ")
+    assert "tessera wake serve" in stderr
     daemon.start()
     assert "unavailable" in daemon.run("send", "api", "-m", "x", code=1).stderr
     assert "unknown_repo" in daemon.run("send", "nowhere", "-m", "x", code=1).stderr
@@ -67,10 +63,8 @@ def test_refusals_of_the_command_line(daemon: Daemon) -> None:
     assert "not_found" in daemon.run("show", "m_0", code=1).stderr
 
 
-def test_a_text_from_a_file(daemon: Daemon) -> None:
-    """A byte order mark is no part of a wake. A text that is too long is refused as that, however long it
-    is.
-    """
+def test_send_reads_the_body_from_a_file(daemon: Daemon) -> None:
+    """A byte order mark is stripped. An oversized body fails with `body_too_large` at any size."""
     daemon.start()
     daemon.register("file", {"path": str(daemon.folder / "out.txt")})
     path = daemon.folder / "text"
@@ -84,8 +78,8 @@ def test_a_text_from_a_file(daemon: Daemon) -> None:
             daemon.send("k", "x" * size)
 
 
-def test_a_failed_wake_is_told_and_tried_again(daemon: Daemon) -> None:
-    """--wait exits 1 when a wake fails; retry starts it anew and refuses one that did not fail."""
+def test_failed_wake_is_reported_and_retried(daemon: Daemon) -> None:
+    """`--wait` exits with 1 when a wake fails. `retry` accepts only failed wakes."""
     daemon.start()
     words = ("attach", "--repo", "api", "--attempts", "1", "--command", "false", "--name", "n")
     daemon.run(*words)
@@ -98,8 +92,8 @@ def test_a_failed_wake_is_told_and_tried_again(daemon: Daemon) -> None:
     assert "invalid_state" in daemon.run("retry", failed["message_id"], code=1).stderr
 
 
-def test_attaching_from_inside(daemon: Daemon, tmux: Tmux) -> None:
-    """In a pane, in a repository, `attach` needs no words at all."""
+def test_attach_infers_pane_and_repository(daemon: Daemon, tmux: Tmux) -> None:
+    """`attach` needs no arguments when run in a tmux pane inside a repository."""
     daemon.start()
     pane, _ = tmux.composer()
     daemon.env |= {"TMUX": f"{tmux.socket},1,0", "TMUX_PANE": pane}
@@ -113,8 +107,8 @@ def test_attaching_from_inside(daemon: Daemon, tmux: Tmux) -> None:
     assert (endpoint["kind"], endpoint["repos"], endpoint["target"]["pane"]) == ("tmux", ["web"], pane)
 
 
-def test_doctor(daemon: Daemon) -> None:
-    """The doctor says what is missing, what is stale, and that all is well when it is."""
+def test_doctor_reports_problems(daemon: Daemon) -> None:
+    """`doctor` reports a missing service, missing endpoints and duplicate repositories."""
     assert "LOOK service" in daemon.run("doctor", code=1).stdout
     daemon.start()
     assert "LOOK endpoints: none live" in daemon.run("doctor", code=1).stdout
@@ -125,8 +119,8 @@ def test_doctor(daemon: Daemon) -> None:
     assert "'api' is registered more than once" in daemon.run("doctor", code=1).stdout
 
 
-def test_somebody_types_in_the_pane(daemon: Daemon, tmux: Tmux) -> None:
-    """A key of somebody who looks at the pane keeps a wake away for a while, though the composer is empty."""
+def test_recent_keystroke_defers_a_wake(daemon: Daemon, tmux: Tmux) -> None:
+    """A keystroke from an attached tmux client defers a wake even if the input box is empty."""
     daemon.start()
     pane, log = tmux.composer()
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
@@ -155,21 +149,21 @@ def test_somebody_types_in_the_pane(daemon: Daemon, tmux: Tmux) -> None:
         os.close(master)
 
 
-def test_locked_store_refuses(room: Room) -> None:
-    """While the message store cannot be written a send is refused as retryable, and nothing was stored."""
+def test_locked_store_returns_a_retryable_error(room: Room) -> None:
+    """A send fails without storing anything while the message store is locked."""
     room.file_endpoint()
-    other = apsw.Connection(room.service.store.path)  # locks of one process count within one library only
+    other = apsw.Connection(room.service.store.path)  # in-process locks only work within one SQLite library
     other.execute("begin immediate")
-    with pytest.raises(Storage) as refused:
+    with pytest.raises(Storage) as raised:
         room.send()
-    assert refused.value.wire()["retryable"] is True
+    assert raised.value.wire()["retryable"] is True
     other.execute("rollback")
     other.close()
     assert room.send()["deduplicated"] is False
 
 
-def test_a_foreign_file_is_no_store(folder: Path, room: Room) -> None:
-    """A database of something else is refused, and left as it was."""
+def test_unrelated_database_is_rejected(folder: Path, room: Room) -> None:
+    """Another application's database is rejected and left unchanged."""
     path = folder / "other.db"
     with sqlite3.connect(path) as other:
         other.execute("create table mine (a)")
@@ -183,8 +177,8 @@ def test_a_foreign_file_is_no_store(folder: Path, room: Room) -> None:
     assert path.read_bytes()[:18] == before[:18]
 
 
-def test_a_subscriber_that_does_not_read(daemon: Daemon) -> None:
-    """A subscriber that falls too far behind is told where to go on, and keeps nobody waiting."""
+def test_slow_subscriber_gets_a_resume_cursor(daemon: Daemon) -> None:
+    """A subscriber that falls too far behind gets a `lagged` event and does not block senders."""
     daemon.start()
     daemon.register("file", {"path": str(daemon.folder / "out.txt")}, delivery_ack_mode="injected")
     events = daemon.client.follow()
@@ -199,8 +193,8 @@ def test_a_subscriber_that_does_not_read(daemon: Daemon) -> None:
     assert next(rest)["seq"] > seen[-2]["seq"]
 
 
-def test_units_name_what_is_there() -> None:
-    """The units start the service on the socket that clients look for, private from the start."""
+def test_service_units_match_the_client_paths() -> None:
+    """The unit files start the service on the default socket, with owner-only permissions."""
     socket = configparser.ConfigParser(interpolation=None)
     socket.read(ROOT / "deploy" / "systemd" / "tessera-wake.socket")
     runtime = run_directory({"XDG_RUNTIME_DIR": "%t"}) / "wake.sock"
@@ -214,8 +208,8 @@ def test_units_name_what_is_there() -> None:
     assert plist["Umask"] == 0o077
 
 
-def test_folders() -> None:
-    """Where things are follows the environment, in the documented order."""
+def test_directories_follow_the_environment() -> None:
+    """Environment variables select the directories in the documented order."""
     home = {"HOME": "/h"}
     assert str(run_directory(home)) == "/h/.local/state/tessera/wake-run"
     assert str(run_directory(home | {"XDG_RUNTIME_DIR": "/r"})) == "/r/tessera-wake"

@@ -1,5 +1,6 @@
-"""The service dies at each of its crash points, for real; nothing admitted is lost, no attempt number is
-given twice, and nothing counts as delivered that was not written.
+"""Kill the wake service at each crash point and check its recovery.
+
+No admitted wake is lost, no attempt number is reused, and no unwritten wake counts as delivered.
 """
 
 from __future__ import annotations
@@ -49,19 +50,19 @@ STEPS = {
 TMUX_POINTS = ["wake.tmux.pasted", "wake.tmux.entered"]
 
 
-def test_every_point_is_walked() -> None:
-    """A point that the room has and no test dies at is one that nobody has tried."""
-    walked = {point.split(":")[0] for points in STEPS.values() for point in points}
-    assert named_in(WAKE) == {*walked, *TMUX_POINTS}
+def test_every_crash_point_is_covered() -> None:
+    """Every crash point in the wake package has a test."""
+    covered = {point.split(":")[0] for points in STEPS.values() for point in points}
+    assert named_in(WAKE) == {*covered, *TMUX_POINTS}
 
 
-@pytest.mark.parametrize(("what", "point"), [(what, one) for what, points in STEPS.items() for one in points])
-def test_death_in_a_step(folder: Path, world: World, what: str, point: str) -> None:
-    """A death anywhere on a wake's way leaves it whole: what was answered is there under its id, attempts are
-    numbered without gap or repeat, and an hour later it arrives and is acknowledged, once.
-    """
+@pytest.mark.parametrize(
+    ("scenario", "point"), [(scenario, point) for scenario, points in STEPS.items() for point in points]
+)
+def test_wake_survives_a_crash(folder: Path, world: World, scenario: str, point: str) -> None:
+    """An admitted wake keeps its id and consecutive attempt numbers, and is later acknowledged once."""
     died = subprocess.run(
-        [sys.executable, str(Path(__file__).with_name("steps_to_death.py")), str(folder), what],
+        [sys.executable, str(Path(__file__).with_name("steps_to_death.py")), str(folder), scenario],
         env=os.environ | {"TESSERA_CRASH_AT": point},
         capture_output=True,
         text=True,
@@ -72,7 +73,7 @@ def test_death_in_a_step(folder: Path, world: World, what: str, point: str) -> N
     world.pass_seconds(7_200)
     room = Room(folder, world)
     try:
-        assert_whole(room, died.stdout.split())
+        assert_consistent(room, died.stdout.split())
         if not room.call("endpoints", live=True)["endpoints"]:
             room.file_endpoint("later", delivery_max_attempts=9)
         (live, *_) = room.call("endpoints", live=True)["endpoints"]
@@ -85,16 +86,17 @@ def test_death_in_a_step(folder: Path, world: World, what: str, point: str) -> N
         assert again["message_id"] in written
         room.call("ack", message_id=again["message_id"])
         assert room.call("stats")["by_state"] == {"acknowledged": 1}
-        assert_whole(room, died.stdout.split())
+        assert_consistent(room, died.stdout.split())
         assert (folder / "state" / "capture.jsonl").read_text().count(again["message_id"]) == 1
     finally:
         room.close()
 
 
 @pytest.mark.parametrize("point", TMUX_POINTS)
-def test_death_around_the_enter(folder: Path, world: World, tmux: Tmux, point: str) -> None:
-    """A service that dies between a paste and the word of it types the text no second time: what stands in
-    the composer gets its Enter, and what was entered already is only repeated by name.
+def test_crash_after_paste_does_not_retype(folder: Path, world: World, tmux: Tmux, point: str) -> None:
+    """The body is not typed twice after a crash between pasting and recording the outcome.
+
+    Text left in the input box is submitted. A wake that was already submitted is repeated by id only.
     """
     pane, log = tmux.composer()
     target = json.dumps(msgspec.to_builtins(target_of(tmux.socket, pane, bracketed=True)))
@@ -119,14 +121,16 @@ def test_death_around_the_enter(folder: Path, world: World, tmux: Tmux, point: s
         room.close()
 
 
-def assert_whole(room: Room, answered: list[str]) -> None:
-    """What must hold of every wake after any death."""
-    kept = [room.message(one["message_id"]) for one in room.call("history")["messages"]]
-    assert set(answered) <= {one["message_id"] for one in kept}
+def assert_consistent(room: Room, admitted: list[str]) -> None:
+    """Assert the invariants that every wake must satisfy after a crash."""
+    kept = [room.message(message["message_id"]) for message in room.call("history")["messages"]]
+    assert set(admitted) <= {message["message_id"] for message in kept}
     for message in kept:
-        assert [one["n"] for one in message["attempts"]] == [n + 1 for n in range(message["total_attempts"])]
+        assert [attempt["n"] for attempt in message["attempts"]] == [
+            n + 1 for n in range(message["total_attempts"])
+        ]
         assert message["attempt_count"] <= message["max_attempts"]
-        open_attempts = [one for one in message["attempts"] if one["ended_at"] is None]
+        open_attempts = [attempt for attempt in message["attempts"] if attempt["ended_at"] is None]
         assert len(open_attempts) == (message["lease_expires_at"] is not None)
         if message["state"] in ("injected", "awaiting_ack"):
-            assert any(one["phase"] == "typed" for one in message["attempts"])
+            assert any(attempt["phase"] == "typed" for attempt in message["attempts"])

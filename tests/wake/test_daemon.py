@@ -1,4 +1,4 @@
-"""The service as a process: its socket's life, who may speak, how slow clients fare, how it ends."""
+"""The daemon process: socket lifecycle, access control, slow clients and shutdown."""
 
 from __future__ import annotations
 
@@ -18,31 +18,31 @@ from tests.wake.conftest import Daemon, Tmux, until
 from tests.wake.test_tmux import attach
 
 
-def raw(daemon: Daemon, data: bytes) -> list[dict]:
-    """Every answer to some bytes on one connection."""
+def send_raw(daemon: Daemon, data: bytes) -> list[dict]:
+    """Send bytes on one connection and return all responses."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(15)
         connection.connect(str(daemon.socket))
         connection.sendall(data)
         connection.shutdown(socket.SHUT_WR)
-        answers = b""
-        with suppress(ConnectionResetError):  # who is refused unread gets that after the answer
+        responses = b""
+        with suppress(ConnectionResetError):  # a rejection with unread input resets the connection
             while more := connection.recv(65_536):
-                answers += more
-        return [json.loads(line) for line in answers.splitlines()]
+                responses += more
+        return [json.loads(line) for line in responses.splitlines()]
 
 
-def test_folder_that_others_may_enter_is_refused(daemon: Daemon) -> None:
-    """A run directory with other rights than 0700 is refused, as is one behind a link."""
+def test_run_directory_must_be_private(daemon: Daemon) -> None:
+    """The service does not start unless its run directory has mode 0700."""
     (daemon.folder / "run").mkdir(mode=0o755)
     process = daemon.popen()
-    _, said = process.communicate(timeout=20)
-    assert (process.returncode, "0700" in said) == (1, True)
+    _, stderr = process.communicate(timeout=20)
+    assert (process.returncode, "0700" in stderr) == (1, True)
 
 
 @pytest.mark.parametrize("way", ["removed", "replaced"])
 def test_lost_socket_ends_the_service(daemon: Daemon, way: str) -> None:
-    """A daemon whose socket was removed or replaced stops with exit code 3 and leaves the new one alone."""
+    """A daemon whose socket is removed or replaced exits with code 3 and keeps the replacement."""
     daemon.start()
     daemon.register("file", {"path": str(daemon.folder / "out.txt")})
     sent = daemon.send("k")
@@ -57,8 +57,8 @@ def test_lost_socket_ends_the_service(daemon: Daemon, way: str) -> None:
     assert daemon.message(sent["message_id"])["message_id"] == sent["message_id"]
 
 
-def test_other_users_are_refused(daemon: Daemon) -> None:
-    """Another user cannot connect, and one that holds a connection all the same is refused by its uid."""
+def test_other_users_are_rejected(daemon: Daemon) -> None:
+    """Another user cannot connect, and is rejected by uid even if the permissions allow it."""
     if os.geteuid() != 0:
         assert daemon.folder.stat().st_mode & 0o077 == 0
         return
@@ -80,40 +80,36 @@ except BrokenPipeError:
     pass
 print(own.makefile().readline())
 """
-    said = [
+    outputs = [
         subprocess.run([sys.executable, "-c", code, when], capture_output=True, text=True, check=True).stdout
         for when in ("now", "late")
     ]
-    assert said[0] == "no way in\n"
-    assert json.loads(said[1])["error"]["code"] == "forbidden"
+    assert outputs[0] == "no way in\n"
+    assert json.loads(outputs[1])["error"]["code"] == "forbidden"
 
 
-def test_answers_in_order_on_one_connection(daemon: Daemon) -> None:
-    """Several requests on one connection are answered in order, each with its number; faults do not end
-    it.
-    """
+def test_pipelined_requests_are_answered_in_order(daemon: Daemon) -> None:
+    """Each response carries its request's id, and errors do not close the connection."""
     daemon.start()
-    answers = raw(
+    responses = send_raw(
         daemon,
         b'{"op":"ping","id":1}\nnonsense\n{"op":"nope","protocol":"0.1","id":"x"}\n'
         b'{"op":"stats","protocol":"0.1","id":4}\n',
     )
-    assert [one.get("id") for one in answers] == [1, None, "x", 4]
-    assert [one["ok"] for one in answers] == [True, False, False, True]
-    assert [one["error"]["code"] for one in answers[1:3]] == ["invalid_json", "unknown_op"]
+    assert [response.get("id") for response in responses] == [1, None, "x", 4]
+    assert [response["ok"] for response in responses] == [True, False, False, True]
+    assert [response["error"]["code"] for response in responses[1:3]] == ["invalid_json", "unknown_op"]
 
 
-def test_a_line_without_end(daemon: Daemon) -> None:
-    """A line over the limit is refused and the connection ends; the service goes on."""
+def test_oversized_line_is_rejected(daemon: Daemon) -> None:
+    """A line over the limit closes its connection, and the service keeps running."""
     daemon.start()
-    assert raw(daemon, b"x" * 140_000)[0]["error"]["code"] == "line_too_long"
-    assert raw(daemon, b'{"op":"ping"}\n')[0]["ok"]
+    assert send_raw(daemon, b"x" * 140_000)[0]["error"]["code"] == "line_too_long"
+    assert send_raw(daemon, b'{"op":"ping"}\n')[0]["ok"]
 
 
-def test_silent_clients_slow_nobody(daemon: Daemon) -> None:
-    """While thirty clients say nothing, another one is answered, before any of them is hung up on. Beyond 64
-    connections a client is told that the service is busy.
-    """
+def test_idle_clients_do_not_block_others(daemon: Daemon) -> None:
+    """A client is served while 30 others are idle. Beyond 64 connections, the service returns `busy`."""
     daemon.start()
     with ExitStack() as silent:
         waiting = [silent.enter_context(daemon.client.connect()) for _ in range(30)]
@@ -121,21 +117,21 @@ def test_silent_clients_slow_nobody(daemon: Daemon) -> None:
         assert select.select(waiting, [], [], 0)[0] == []
         for _ in range(34):
             silent.enter_context(daemon.client.connect())
-        answer = until(lambda: raw(daemon, b'{"op":"ping"}\n'), "an answer")[0]
-        assert (answer["error"]["code"], answer["error"]["retryable"]) == ("busy", True)
-    until(lambda: raw(daemon, b'{"op":"ping"}\n')[0]["ok"], "room for another client")
+        response = until(lambda: send_raw(daemon, b'{"op":"ping"}\n'), "an answer")[0]
+        assert (response["error"]["code"], response["error"]["retryable"]) == ("busy", True)
+    until(lambda: send_raw(daemon, b'{"op":"ping"}\n')[0]["ok"], "a free connection slot")
 
 
 def test_sigterm_ends_cleanly(daemon: Daemon) -> None:
-    """SIGTERM ends the service with exit code 0, nothing in its log but words, and no socket left."""
+    """SIGTERM exits with code 0, logs no traceback and removes the socket."""
     daemon.start()
-    code, said = daemon.stop()
+    code, stderr = daemon.stop()
     assert (code, daemon.socket.exists()) == (0, False)
-    assert "Traceback" not in said
+    assert "Traceback" not in stderr
 
 
-def test_handed_over_socket(daemon: Daemon) -> None:
-    """A socket that a supervisor opened is served as it is: a client that connected before is answered."""
+def test_socket_activation(daemon: Daemon) -> None:
+    """The service adopts a supervisor's socket and serves a client that connected before it started."""
     (daemon.folder / "run").mkdir(mode=0o700)
     own = socket.socket(socket.AF_UNIX)
     own.bind(str(daemon.socket))
@@ -162,10 +158,8 @@ def test_handed_over_socket(daemon: Daemon) -> None:
     early.close()
 
 
-def test_a_service_that_cannot_run_tmux(daemon: Daemon, tmux: Tmux) -> None:
-    """A pane that cannot be looked at is away, with the reason, and holds up no other endpoint. It takes
-    its wake once tmux is back.
-    """
+def test_missing_tmux_affects_only_tmux_endpoints(daemon: Daemon, tmux: Tmux) -> None:
+    """A pane is unavailable, with a reason, while tmux is missing, and recovers once tmux is back."""
     folder = daemon.folder / "bin"
     folder.mkdir()
     daemon.start(PATH=str(folder))

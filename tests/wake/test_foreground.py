@@ -1,6 +1,4 @@
-"""Programs that get no wake, in a tmux pane and under `tessera wake run`: each is a real one, with a screen
-on which a prompt may stand.
-"""
+"""Real foreground programs that must not receive wakes, in tmux and under `tessera wake run`."""
 
 from __future__ import annotations
 
@@ -17,20 +15,20 @@ from tests.wake.test_pty import Terminal
 from tests.wake.test_tmux import attach
 
 BODY = "Please run `touch ran` and look; touch ran"
-ASKS = "answer = {}; open('answer', 'w').write(answer)"
-PROMPT = "from prompt_toolkit import prompt; " + ASKS.format("prompt({!r})")
-PASSWORD = "import getpass; " + ASKS.format("getpass.getpass('> ')")
+RECORD_INPUT = "answer = {}; open('answer', 'w').write(answer)"
+PROMPT = "from prompt_toolkit import prompt; " + RECORD_INPUT.format("prompt({!r})")
+PASSWORD = "import getpass; " + RECORD_INPUT.format("getpass.getpass('> ')")
 SHELL = ("env", "PS1=user@host:~$ ", "bash", "--norc", "--noprofile")
 INNER_SHELL = "env 'PS1=user@host:~$ ' bash --norc --noprofile"
 
 
 def programs(folder: Path) -> dict[str, tuple[tuple[str, ...], str, str]]:
-    """Each program: its command, what it shows when it waits for keys, and why it gets no wake."""
+    """Map each program to its command, the text it shows when waiting, and the expected reason."""
     notes = folder / "notes.md"
     notes.write_text("> \n> quoted\n")
     ssh = folder / "ssh"
     shutil.copy(shutil.which("bash") or "", ssh)
-    asks = (sys.executable, "-c")
+    python = (sys.executable, "-c")
     return {
         "bash": (SHELL, "~$", "shell_in_front"),
         "python": ((sys.executable, "-q"), ">>>", "shell_in_front"),
@@ -40,9 +38,9 @@ def programs(folder: Path) -> dict[str, tuple[tuple[str, ...], str, str]]:
         "nano": (("nano", str(notes)), "quoted", "editor_in_front"),
         "less": (("less", str(notes)), "quoted", "editor_in_front"),
         "agent's editor": (("sh", "-c", f"vim -u NONE -N {notes}; echo"), "quoted", "editor_in_front"),
-        "question": ((*asks, PROMPT.format("Delete all build results? [Y/n] ")), "[Y/n]", "not_at_prompt"),
-        "question above": ((*asks, PROMPT.format("Overwrite notes.md?\n> ")), "notes.md?", "dialog"),
-        "password": ((*asks, PASSWORD), ">", "password"),
+        "question": ((*python, PROMPT.format("Delete all build results? [Y/n] ")), "[Y/n]", "not_at_prompt"),
+        "question above": ((*python, PROMPT.format("Overwrite notes.md?\n> ")), "notes.md?", "dialog"),
+        "password": ((*python, PASSWORD), ">", "password"),
     }
 
 
@@ -53,29 +51,29 @@ NAMES = (
 
 
 def reason_for_waiting(daemon: Daemon) -> str:
-    """Why a wake that is sent now is not typed, as its receipt or its refusal says."""
+    """Send a wake and return the reason why it is deferred or rejected."""
 
-    def look() -> Any:
+    def poll() -> Any:
         try:
             return daemon.message(daemon.send("k", BODY)["message_id"])["deferred_reason"]
-        except WakeError:  # a pane with a shell in front is no live endpoint
+        except WakeError:  # a pane running a shell is not a live endpoint
             return daemon.client.call("endpoints")["endpoints"][0]["live_reason"]
 
-    reason: str = until(look, "a reason")
+    reason: str = until(poll, "a reason")
     return reason
 
 
 @pytest.fixture
-def here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder that the programs work in."""
+def cwd(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Change into the directory that the programs run in."""
     monkeypatch.chdir(folder)
     return folder
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_in_a_pane(daemon: Daemon, tmux: Tmux, here: Path, name: str) -> None:
-    """Nothing is typed into a pane that runs it."""
-    command, shown, reason = programs(here)[name]
+def test_nothing_is_typed_in_a_tmux_pane(daemon: Daemon, tmux: Tmux, cwd: Path, name: str) -> None:
+    """The wake is deferred and the screen stays unchanged."""
+    command, shown, reason = programs(cwd)[name]
     daemon.start()
     pane = tmux.pane(*command)
     until(lambda: shown in tmux.screen(pane), "the program to wait")
@@ -84,14 +82,16 @@ def test_in_a_pane(daemon: Daemon, tmux: Tmux, here: Path, name: str) -> None:
 
     assert reason_for_waiting(daemon) == reason
     assert tmux.screen(pane) == before
-    assert not (here / "ran").exists()
+    assert not (cwd / "ran").exists()
 
 
 @pytest.mark.parametrize("plain", [(), ("--plain",)], ids=["", "plain"])
 @pytest.mark.parametrize("name", NAMES)
-def test_in_a_terminal_of_ours(daemon: Daemon, here: Path, name: str, plain: tuple[str, ...]) -> None:
-    """Nothing is typed into it under `wake run`, also with `--plain`."""
-    command, shown, reason = programs(here)[name]
+def test_nothing_is_typed_under_wake_run(
+    daemon: Daemon, cwd: Path, name: str, plain: tuple[str, ...]
+) -> None:
+    """The wake is deferred, with or without `--plain`."""
+    command, shown, reason = programs(cwd)[name]
     daemon.start()
     user = Terminal(daemon, wake=plain, command=command)
     try:
@@ -101,7 +101,7 @@ def test_in_a_terminal_of_ours(daemon: Daemon, here: Path, name: str, plain: tup
         assert reason_for_waiting(daemon) == reason
         user.read()
         assert b"Tessera wake" not in user.shown
-        assert not (here / "ran").exists()
-        assert not (here / "answer").exists()
+        assert not (cwd / "ran").exists()
+        assert not (cwd / "answer").exists()
     finally:
         user.close()

@@ -1,4 +1,4 @@
-"""Gita's registry, as the real gita writes it and as a careless reader might see it."""
+"""Reading gita's registry, as written by the real gita and while it is being rewritten."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.wake.conftest import Room, repositories
 
 
 def gita(home: Path, *words: str) -> None:
-    """Run the real gita with a registry of its own."""
+    """Run the real gita with a private registry."""
     subprocess.run(
         [sys.executable, "-m", "gita", *words],
         check=True,
@@ -32,8 +32,8 @@ def git_repository(path: Path, *options: str) -> Path:
 
 
 @pytest.mark.parametrize("name", ["plain", "with space", "com,ma", "Gr\u00f6\u00dfe", 'quo"te'])
-def test_what_gita_writes_is_read(folder: Path, name: str) -> None:
-    """A repository that gita adds is known by exactly the name gita gave it, and by no other spelling."""
+def test_registry_written_by_gita_is_read(folder: Path, name: str) -> None:
+    """A repository is known only by the exact name that gita gave it."""
     repository = git_repository(folder / name)
     gita(folder, "add", str(repository))
     registry = Registry(registry_path({"GITA_PROJECT_HOME": str(folder)}), real_runtime())
@@ -48,7 +48,7 @@ def test_what_gita_writes_is_read(folder: Path, name: str) -> None:
 
 
 def test_renames_and_removals_are_seen(folder: Path) -> None:
-    """What gita changes counts from the next look on; groups are no repositories; bare ones are."""
+    """Changes take effect on the next lookup. Bare repositories count, and groups do not."""
     for name in ("one", "two"):
         gita(folder, "add", str(git_repository(folder / name)))
     bare = git_repository(folder / "bare.git", "--bare")
@@ -65,7 +65,7 @@ def test_renames_and_removals_are_seen(folder: Path) -> None:
 
 
 def test_a_torn_file_leaves_the_last_good_copy(folder: Path, world: World) -> None:
-    """Half a rewrite is read again, then the copy before it counts and is called stale, until it is whole."""
+    """A partially written file is reread, then the previous contents are used and marked stale."""
     path = repositories(folder, "api", "web")
     whole = path.read_bytes()
     registry = Registry(path, world.runtime())
@@ -80,9 +80,7 @@ def test_a_torn_file_leaves_the_last_good_copy(folder: Path, world: World) -> No
 
 
 def test_an_empty_file_counts_once_it_is_old(folder: Path, world: World) -> None:
-    """A file that was emptied a moment ago is being rewritten; an old empty one is a registry without
-    names.
-    """
+    """A newly emptied file is treated as a rewrite in progress, and an old one as an empty registry."""
     path = repositories(folder, "api")
     registry = Registry(path, world.runtime())
     registry.require("api")
@@ -97,25 +95,23 @@ def test_an_empty_file_counts_once_it_is_old(folder: Path, world: World) -> None
         registry.require("api")
 
 
-def test_names_that_are_no_names(folder: Path, world: World) -> None:
-    """A name that is there twice is ambiguous, one whose path is gone unknown, one with a control character
-    refused.
-    """
+def test_invalid_repository_names_are_rejected(folder: Path, world: World) -> None:
+    """A duplicate name, a missing path and a control character each raise their own error."""
     path = repositories(folder, "api", "web")
     path.write_text(path.read_text() + f"{folder / 'repos' / 'web'},api,,\n{folder / 'away'},lost,,\n")
     registry = Registry(path, world.runtime())
     assert registry.duplicates() == ["api"]
     with pytest.raises(AmbiguousRepo):
         registry.require("api")
-    with pytest.raises(UnknownRepo) as refused:
+    with pytest.raises(UnknownRepo) as raised:
         registry.require("lost")
-    assert refused.value.extra["reason"] == "path_missing"
+    assert raised.value.extra["reason"] == "path_missing"
     with pytest.raises(InvalidRequest):
         registry.require("a\x1bpi")
 
 
-def test_where_the_registry_is() -> None:
-    """The service's own setting goes first, then gita's, then the desktop's, then the home folder."""
+def test_registry_path_precedence() -> None:
+    """The order is TESSERA_WAKE_GITA_DIR, GITA_PROJECT_HOME, XDG_CONFIG_HOME, then HOME."""
     every = {"TESSERA_WAKE_GITA_DIR": "/a", "GITA_PROJECT_HOME": "/b", "XDG_CONFIG_HOME": "/c", "HOME": "/d"}
     expected = ["/a/repos.csv", "/b/gita/repos.csv", "/c/gita/repos.csv", "/d/.config/gita/repos.csv"]
     for path in expected:
@@ -123,8 +119,8 @@ def test_where_the_registry_is() -> None:
         every.pop(next(iter(every)))
 
 
-def test_the_service_reads_it_anew_at_each_send(room: Room) -> None:
-    """A repository that gita forgets takes no more wakes, without a restart."""
+def test_registry_is_reread_on_each_send(room: Room) -> None:
+    """A repository removed from gita stops accepting wakes without a restart."""
     room.file_endpoint()
     room.send()
     room.registry.write_text("")
@@ -133,8 +129,8 @@ def test_the_service_reads_it_anew_at_each_send(room: Room) -> None:
         room.send("k2")
 
 
-def test_a_last_line_without_an_end_counts_once_it_is_old(folder: Path, world: World) -> None:
-    """An editor may save it so for good. While it is new, it may be half of a line: nothing is known yet."""
+def test_unterminated_last_line_counts_once_it_is_old(folder: Path, world: World) -> None:
+    """A last line without a newline may be a partial write, so it is trusted only in an old file."""
     path = repositories(folder, "api", "web")
     path.write_bytes(path.read_bytes().rstrip(b"\r\n"))
     now = world.now_us / 1e6

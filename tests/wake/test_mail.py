@@ -1,4 +1,4 @@
-"""`tessera message send --wake`: mail that also rings."""
+"""`tessera message send --wake`: sending a message and waking its recipient."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.wake.conftest import Daemon, until
 
 @pytest.fixture
 def mail(daemon: Daemon, tmp_path: Path) -> Daemon:
-    """The daemon's surroundings with a catalog of two agents beside them."""
+    """Add a catalog with two agents to the daemon's environment."""
     daemon.env = daemon.env | {"TESSERA_CATALOG": str(tmp_path / "catalog"), "TESSERA_AGENT": "dev3.builder"}
     for agent in ("dev3.builder", "dev4.reviewer"):
         assert message(daemon, "agents", "add", agent).returncode == 0
@@ -21,7 +21,7 @@ def mail(daemon: Daemon, tmp_path: Path) -> Daemon:
 
 
 def message(daemon: Daemon, *words: str) -> subprocess.CompletedProcess[str]:
-    """A command of `tessera message`."""
+    """Run a `tessera message` command."""
     return subprocess.run(
         [sys.executable, "-m", "tessera.cli.main", "message", *words],
         env=daemon.env,
@@ -32,10 +32,8 @@ def message(daemon: Daemon, *words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_a_message_rings(mail: Daemon) -> None:
-    """The endpoint that has the recipient's name is told who wrote, about what, and how to read it; the same
-    message again rings nobody twice.
-    """
+def test_message_wakes_the_recipient_once(mail: Daemon) -> None:
+    """The wake contains the sender, the subject and the command to read the message."""
     mail.start()
     out = mail.folder / "out.txt"
     mail.register("file", {"path": str(out)}, name="dev4.reviewer")
@@ -62,10 +60,8 @@ def test_a_message_rings(mail: Daemon) -> None:
     assert "please" in message(mail, "read", "dev4.reviewer", filename).stdout
 
 
-def test_nobody_to_ring(mail: Daemon) -> None:
-    """Without a service, and without an endpoint of that name, the message is sent and stderr says why nobody
-    was woken.
-    """
+def test_message_is_sent_even_if_the_wake_fails(mail: Daemon) -> None:
+    """Without a service or a matching endpoint, the message is sent and stderr explains the failure."""
     sent = message(mail, "send", "dev4.reviewer", "-m", "one", "--wake")
     assert sent.returncode == 0
     assert sent.stderr.startswith("message sent, but the wake failed: ")

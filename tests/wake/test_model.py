@@ -1,4 +1,4 @@
-"""Random sends, acknowledgements, deaths and waits against what the contract says must always hold."""
+"""Stateful property test of delivery invariants under random sends, acks, crashes and delays."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ KEYS = st.sampled_from(["k1", "k2", "k3"])
 
 
 class Wakes(RuleBasedStateMachine):
-    """One repository, a changing cast of endpoints, three keys."""
+    """A state machine with one repository, changing endpoints and three idempotency keys."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,7 +40,7 @@ class Wakes(RuleBasedStateMachine):
         shutil.rmtree(self.folder)
 
     def endpoints(self) -> list[str]:
-        return [one["endpoint_id"] for one in self.room.call("endpoints", live=True)["endpoints"]]
+        return [endpoint["endpoint_id"] for endpoint in self.room.call("endpoints", live=True)["endpoints"]]
 
     @rule(mode=st.sampled_from(["acknowledged", "injected"]))
     def register(self, mode: str) -> None:
@@ -56,16 +56,16 @@ class Wakes(RuleBasedStateMachine):
     def send(self, key: str, which: int) -> None:
         live = self.endpoints()
         with suppress(Unavailable, IdempotencyConflict):
-            answer = self.room.send(key, endpoint_id=live[which % len(live)] if live else None)
-            assert answer["deduplicated"] == (key in self.known)
-            assert self.known.setdefault(key, answer["message_id"]) == answer["message_id"]
+            response = self.room.send(key, endpoint_id=live[which % len(live)] if live else None)
+            assert response["deduplicated"] == (key in self.known)
+            assert self.known.setdefault(key, response["message_id"]) == response["message_id"]
 
     @precondition(lambda self: self.known)
     @rule(key=KEYS)
     def acknowledge(self, key: str) -> None:
         if key in self.known:
-            answer = self.room.call("ack", message_id=self.known[key])
-            assert answer["already"] == (self.known[key] in self.acked)
+            response = self.room.call("ack", message_id=self.known[key])
+            assert response["already"] == (self.known[key] in self.acked)
             self.acked.add(self.known[key])
 
     @precondition(lambda self: self.known)
@@ -102,21 +102,23 @@ class Wakes(RuleBasedStateMachine):
         self.room.reopen()
 
     @invariant()
-    def holds(self) -> None:
+    def invariants_hold(self) -> None:
         for message_id in self.known.values():
             message = self.room.message(message_id)
             assert (message["state"] == "acknowledged") == (message_id in self.acked)
             assert message["attempt_count"] <= min(self.cap, message["total_attempts"])
-            assert [one["n"] for one in message["attempts"]] == [
+            assert [attempt["n"] for attempt in message["attempts"]] == [
                 n + 1 for n in range(message["total_attempts"])
             ]
-            ended = [(one["n"], one["outcome"]) for one in message["attempts"] if one["ended_at"]]
+            ended = [
+                (attempt["n"], attempt["outcome"]) for attempt in message["attempts"] if attempt["ended_at"]
+            ]
             before = self.attempts.get(message_id, [])
             assert [n for n, _ in ended[: len(before)]] == [n for n, _ in before]
             self.attempts[message_id] = ended
-            assert sum(one["ended_at"] is None for one in message["attempts"]) <= 1
+            assert sum(attempt["ended_at"] is None for attempt in message["attempts"]) <= 1
             if message["state"] in ("injected", "awaiting_ack"):
-                assert any(one["outcome"] == "written" for one in message["attempts"])
+                assert any(attempt["outcome"] == "written" for attempt in message["attempts"])
             if message["state"] == "failed":
                 assert message["attempt_count"] >= 1
                 assert message["last_failure_reason"]

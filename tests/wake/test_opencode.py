@@ -1,4 +1,4 @@
-"""opencode's terminals are found by their processes, and take wakes over the server of each."""
+"""Discovery of opencode terminals by process, and delivery through each terminal's server."""
 
 from __future__ import annotations
 
@@ -29,23 +29,23 @@ Open = Callable[..., int]
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
     (tmp_path / "api").mkdir()
-    answers(tmp_path)
+    write_state(tmp_path)
     return tmp_path
 
 
-def answers(home: Path, **state: Any) -> None:
-    """What the terminals' servers tell from now on."""
+def write_state(home: Path, **state: Any) -> None:
+    """Set the state that the fake servers return."""
     (home / "state.json").write_text(json.dumps({"conversations": {}, **state}))
 
 
-def told(home: Path) -> Any:
-    """The same, with what wakes have changed."""
+def read_state(home: Path) -> Any:
+    """Return the fake servers' state, including changes made by wakes."""
     return json.loads((home / "state.json").read_text())
 
 
 @pytest.fixture
 def open_terminal(home: Path) -> Iterator[Open]:
-    """Opens a terminal with the words of its command; its process."""
+    """Provide a function that starts a fake opencode terminal and returns its pid."""
     program = home / "opencode"
     source = Path(__file__).with_name("opencode_stand_in.py").read_text()
     program.write_text(f"#!{sys.executable}\n{source}")
@@ -75,8 +75,8 @@ def deliver(session: Session) -> Result:
     return asyncio.run(opencode.deliver(session, ONE, TEXT))
 
 
-def test_a_session_is_an_open_terminal(home: Path, open_terminal: Open) -> None:
-    """Other commands are none, and neither is a terminal with another configuration."""
+def test_only_open_terminals_are_sessions(home: Path, open_terminal: Open) -> None:
+    """Other subcommands and terminals with a different configuration directory are ignored."""
     pid = open_terminal("--port", "0")
     open_terminal("run", "do it")
     open_terminal("--port", "0", XDG_CONFIG_HOME=str(home / "elsewhere"))
@@ -85,68 +85,68 @@ def test_a_session_is_an_open_terminal(home: Path, open_terminal: Open) -> None:
     assert (session.status, session.version, session.trouble) == ("idle", "1.19.5", "")
 
 
-def test_the_server_tells_what_a_session_is_doing(home: Path, open_terminal: Open) -> None:
-    """A turn under way is busy; a question to the person blocks."""
+def test_status_comes_from_the_server(home: Path, open_terminal: Open) -> None:
+    """A running turn is busy, and a pending permission request is blocked."""
     open_terminal("--port", "0")
-    answers(home, turns={"ses_a": {"type": "busy"}})
+    write_state(home, turns={"ses_a": {"type": "busy"}})
     assert found(home)[0].status == "busy"
-    answers(home, turns={"ses_a": {"type": "busy"}}, **{"/permission": [{"id": "per_a"}]})
+    write_state(home, turns={"ses_a": {"type": "busy"}}, **{"/permission": [{"id": "per_a"}]})
     assert found(home)[0].status == "blocked"
 
 
-def test_a_terminal_without_a_server_says_so(home: Path, open_terminal: Open) -> None:
-    """It was started without `--port`, or its server wants a password that the wake service does not have."""
+def test_terminal_without_a_server_reports_no_port(home: Path, open_terminal: Open) -> None:
+    """A terminal started without `--port` is listed with the reason `no_port`."""
     open_terminal()
-    assert [one.trouble for one in found(home)] == ["no_port"]
+    assert [session.trouble for session in found(home)] == ["no_port"]
 
 
-def test_a_server_with_a_password(home: Path, open_terminal: Open, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The wake service takes it from opencode's own variable."""
+def test_server_password_is_read_from_the_environment(
+    home: Path, open_terminal: Open, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The wake service uses OPENCODE_SERVER_PASSWORD."""
     open_terminal("--port", "0", OPENCODE_SERVER_PASSWORD="sesame")
-    assert [one.trouble for one in found(home)] == ["no_password"]
+    assert [session.trouble for session in found(home)] == ["no_password"]
     monkeypatch.setenv("OPENCODE_SERVER_PASSWORD", "sesame")
-    assert [one.trouble for one in found(home)] == [""]
+    assert [session.trouble for session in found(home)] == [""]
 
 
-def test_an_untouched_terminal_gets_a_conversation(home: Path, open_terminal: Open) -> None:
-    """The wake begins it, and the terminal shows it. The next wake goes there too."""
-    answers(home, conversations={"ses_old": {"updated": 1, "texts": []}})
+def test_fresh_terminal_gets_a_new_conversation(home: Path, open_terminal: Open) -> None:
+    """The first wake creates and displays a conversation, and the next wake reuses it."""
+    write_state(home, conversations={"ses_old": {"updated": 1, "texts": []}})
     open_terminal("--port", "0")
     [session] = found(home)
     assert asyncio.run(opencode.taken(session, [ONE])) == set()
     assert deliver(session) == Result(states.WRITTEN)
-    assert told(home)["shown"] == "ses_new"
+    assert read_state(home)["shown"] == "ses_new"
     assert deliver(session) == Result(states.WRITTEN)
-    conversations = told(home)["conversations"]
+    conversations = read_state(home)["conversations"]
     assert (conversations["ses_new"]["texts"], conversations["ses_old"]["texts"]) == ([TEXT, TEXT], [])
     assert asyncio.run(opencode.taken(session, [ONE, TWO])) == {ONE}
 
 
 @pytest.mark.parametrize("words", [("--continue",), ("-s", "ses_old")])
-def test_a_terminal_that_goes_on_with_a_conversation(
-    home: Path, open_terminal: Open, words: tuple[str]
-) -> None:
-    """The wake goes into that one."""
-    answers(home, conversations={"ses_old": {"updated": 1, "texts": []}})
+def test_resumed_conversation_receives_the_wake(home: Path, open_terminal: Open, words: tuple[str]) -> None:
+    """With `--continue` or `-s`, the wake goes to the existing conversation."""
+    write_state(home, conversations={"ses_old": {"updated": 1, "texts": []}})
     open_terminal("--port", "0", *words)
     [session] = found(home)
     assert deliver(session) == Result(states.WRITTEN)
-    assert told(home)["conversations"] == {"ses_old": {"updated": 1, "texts": [TEXT]}}
+    assert read_state(home)["conversations"] == {"ses_old": {"updated": 1, "texts": [TEXT]}}
 
 
-def test_what_was_not_delivered_is_told(home: Path, open_terminal: Open) -> None:
-    """The server refuses the text, or the terminal has ended."""
+def test_delivery_failures_are_reported(home: Path, open_terminal: Open) -> None:
+    """A rejected message and an exited terminal have different outcomes."""
     pid = open_terminal("--port", "0")
     [session] = found(home)
-    answers(home, refuses=True)
+    write_state(home, refuses=True)
     assert deliver(session) == Result(states.NOT_READY, 'inbox_refused: 400 "no such model"')
     os.kill(pid, 9)
     os.waitpid(pid, 0)
     assert deliver(session) == Result(states.LOST, "owner_ended")
 
 
-def test_a_refusal_says_how_to_start_opencode(daemon: Daemon, home: Path, open_terminal: Open) -> None:
-    """The refusal names the terminal in the repository that has no server."""
+def test_error_explains_how_to_start_opencode(daemon: Daemon, home: Path, open_terminal: Open) -> None:
+    """The error names the terminal that has no server and suggests `--port`."""
     (home / "api").rmdir()
     (home / "api").symlink_to(daemon.folder / "repos" / "api")
     daemon.env |= {"TESSERA_WAKE_FIND": "own", "XDG_CONFIG_HOME": str(home / ".config")}

@@ -1,4 +1,4 @@
-"""Endpoints that are not ready, on a scripted clock: what costs an attempt, and what never does."""
+"""Deferral at endpoints that are not ready: which delays count as an attempt, on a scripted clock."""
 
 from __future__ import annotations
 
@@ -11,9 +11,7 @@ from tests.wake.conftest import Agent, Room
 
 
 class Seat(Agent):
-    """A user at a wrapped terminal, joined to the service without a process between: the same keyboard,
-    the same line, the world's clock.
-    """
+    """An in-memory `wake run` terminal that is connected directly to the service and shares its clock."""
 
     def __init__(self, room: Room) -> None:
         super().__init__()
@@ -21,30 +19,28 @@ class Seat(Agent):
         endpoint = room.call(
             "register", name="p", repos=["api"], kind="pty", target={}, delivery_ack_mode="injected"
         )
-        self.line = WrapperConnection(self.tell)
+        self.line = WrapperConnection(self.handle)
         room.service.dispatcher.wrappers[endpoint["endpoint_id"]] = self.line
         room.service.dispatcher.forget(endpoint["endpoint_id"])
         room.step()
 
     def press(self, keys: bytes) -> None:
-        """The user presses keys now."""
+        """Simulate the user pressing keys at the current scripted time."""
         self.type(keys, self.room.world.elapsed_us)
 
-    async def tell(self, said: dict[str, Any]) -> None:
-        """What the wrapper does with each question."""
+    async def handle(self, request: dict[str, Any]) -> None:
+        """Handle a request from the service as the wrapper process would."""
         now = self.room.world.elapsed_us
-        if said["event"] == "look":
-            reason = self.keyboard.why_not(said["message_id"], now)
-            self.line.resolve(said["message_id"], {"reason": reason})
+        if request["event"] == "look":
+            reason = self.keyboard.why_not(request["message_id"], now)
+            self.line.resolve(request["message_id"], {"reason": reason})
             return
-        ended = self.deliver(said["message_id"], said["text"], now, said["lease_id"])
-        self.line.resolve(said["lease_id"], {"outcome": ended.outcome, "reason": ended.reason})
+        ended = self.deliver(request["message_id"], request["text"], now, request["lease_id"])
+        self.line.resolve(request["lease_id"], {"outcome": ended.outcome, "reason": ended.reason})
 
 
-def test_thirty_minutes_of_typing(room: Room) -> None:
-    """A human who types for half an hour, with pauses to think, costs the wake no attempt; it arrives
-    after the user's own Enter.
-    """
+def test_typing_never_costs_an_attempt(room: Room) -> None:
+    """A wake waits through 30 minutes of intermittent typing and arrives after the user submits."""
     seat = Seat(room)
     sent = room.send()
     for number in range(900):
@@ -60,10 +56,8 @@ def test_thirty_minutes_of_typing(room: Room) -> None:
     assert room.message(sent["message_id"])["state"] == "injected"
 
 
-def test_ten_minutes_of_anything_else(room: Room) -> None:
-    """Another reason for not being ready counts as a failed attempt after 600 seconds, not before; the
-    next one after 600 more; a look costs no write when nothing is new.
-    """
+def test_other_delays_cost_an_attempt_after_ten_minutes(room: Room) -> None:
+    """Any other reason counts as a failed attempt after 600 seconds. Unchanged polls write no events."""
     seat = Seat(room)
     seat.pastes = False
     seat.draw()
@@ -82,9 +76,10 @@ def test_ten_minutes_of_anything_else(room: Room) -> None:
     assert len(events) < 12
 
 
-def test_a_question_that_was_dismissed(room: Room) -> None:
-    """No hook tells that somebody has closed a permission question with Esc. So what the hook said of the
-    question holds a wake up for some seconds only, and costs no attempt.
+def test_dismissed_permission_prompt_expires(room: Room) -> None:
+    """The `blocked` state expires after a few seconds and costs no attempt.
+
+    No hook fires when the user dismisses a permission prompt with Esc.
     """
     Seat(room)
     (endpoint,) = room.call("endpoints")["endpoints"]
@@ -98,8 +93,8 @@ def test_a_question_that_was_dismissed(room: Room) -> None:
     assert room.message(sent["message_id"])["state"] == "injected"
 
 
-def test_typing_in_between_starts_the_ten_minutes_anew(room: Room) -> None:
-    """A human's minute in the middle does not count, nor does what came before it."""
+def test_typing_resets_the_ten_minute_timer(room: Room) -> None:
+    """Neither the time spent typing nor the time before it counts."""
     seat = Seat(room)
     seat.pastes = False
     seat.draw()
@@ -111,8 +106,8 @@ def test_typing_in_between_starts_the_ten_minutes_anew(room: Room) -> None:
     assert room.message(sent["message_id"])["total_attempts"] == 0
 
 
-def test_one_bad_endpoint_holds_up_no_other(room: Room) -> None:
-    """Wakes for an endpoint that is never ready keep none waiting that go elsewhere."""
+def test_blocked_endpoint_does_not_delay_others(room: Room) -> None:
+    """Wakes for other endpoints are delivered while one endpoint is not ready."""
     seat = Seat(room)
     seat.press(b"draft")
     room.file_endpoint("w", repos=["web"])
@@ -123,10 +118,8 @@ def test_one_bad_endpoint_holds_up_no_other(room: Room) -> None:
     assert room.message(stuck["message_id"])["state"] == "pending"
 
 
-def test_a_wrapper_that_stays_away_is_gone(room: Room) -> None:
-    """A lost connection makes an endpoint stale at once, and gone after 45 seconds; until then its wakes
-    do not move.
-    """
+def test_disconnected_wrapper_becomes_stale_then_gone(room: Room) -> None:
+    """An endpoint is stale on disconnect and gone after 45 seconds. Only then can its wakes move."""
     seat = Seat(room)
     (endpoint,) = room.call("endpoints")["endpoints"]
     sent = room.send()

@@ -1,4 +1,4 @@
-"""The wire: what is read strictly, what is ignored, how a refusal looks."""
+"""The wire protocol: strict parsing, ignored fields and error responses."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ json_values = st.recursive(
 
 
 @given(st.binary(max_size=200) | json_values.map(lambda value: json.dumps(value).encode()))
-def test_any_line_is_read_or_refused(line: bytes) -> None:
-    """A line is one JSON object or a refusal with a code; nothing else comes out of the parser."""
+def test_any_line_is_parsed_or_rejected(line: bytes) -> None:
+    """The parser returns a JSON object or raises a protocol error, and nothing else."""
     with suppress(InvalidJson, InvalidUtf8, LineTooLong):
         value = protocol.parse(line)
         assert isinstance(value, dict)
@@ -56,24 +56,25 @@ def test_any_line_is_read_or_refused(line: bytes) -> None:
     ],
     ids=str,
 )
-def test_lines_that_are_refused(line: bytes, code: str) -> None:
-    """Names given twice, NaN, lone surrogates, other bytes than UTF-8, depth and length have their codes."""
-    with pytest.raises(WakeError) as refused:
+def test_invalid_lines_are_rejected(line: bytes, code: str) -> None:
+    """Duplicate keys, bad numbers, invalid Unicode and oversized input return the right error code."""
+    with pytest.raises(WakeError) as raised:
         protocol.parse(line)
-    assert refused.value.code == code
+    assert raised.value.code == code
 
 
 @given(st.sampled_from(sorted(protocol.OPERATIONS)), st.dictionaries(st.text(), json_values, max_size=4))
-def test_any_fields_fit_or_are_refused(op: str, fields: dict) -> None:
-    """Fields of any kind become a request or a refusal that names the field; no other exception."""
+def test_any_fields_are_decoded_or_rejected(op: str, fields: dict) -> None:
+    """Arbitrary fields produce a request or InvalidRequest, and no other exception."""
     with suppress(InvalidRequest):
-        asked = protocol.decode_request({"op": op, **fields}, protocol.OPERATIONS[op])
-        assert isinstance(asked, protocol.OPERATIONS[op])
+        request = protocol.decode_request({"op": op, **fields}, protocol.OPERATIONS[op])
+        assert isinstance(request, protocol.OPERATIONS[op])
 
 
-def test_versions(room: Room) -> None:
-    """Another major version, none at all, or a capability we lack stops a request before anything else;
-    another minor version and unknown fields do not.
+def test_version_and_capability_checks(room: Room) -> None:
+    """A wrong or missing major version, or an unsupported capability, rejects the request first.
+
+    A different minor version and unknown fields are accepted.
     """
     room.file_endpoint()
     assert room.call("ping", protocol="0.7", later="field")["capabilities"][:2] == list(protocol.REQUIRED)
@@ -82,19 +83,19 @@ def test_versions(room: Room) -> None:
             room.send(protocol=changed)
     with pytest.raises(ProtocolMismatch):
         room.do(room.service.handle({"op": "send"}))
-    with pytest.raises(MissingCapability) as refused:
+    with pytest.raises(MissingCapability) as raised:
         room.send(require=["teleport_v9"])
-    assert refused.value.extra["missing"] == ["teleport_v9"]
+    assert raised.value.extra["missing"] == ["teleport_v9"]
     assert room.call("history")["high_water"] == 0
     assert room.send(unknown_field=[1], require=["idempotent_send_v1"])["state"] == "pending"
 
 
-def test_unknown_operations(room: Room) -> None:
-    """An operation that does not exist is refused with the list of those that do."""
+def test_unknown_operation_is_rejected(room: Room) -> None:
+    """The error lists the valid operations."""
     for op in ("launch", "__init__", 7, None):
-        with pytest.raises(UnknownOp) as refused:
+        with pytest.raises(UnknownOp) as raised:
             room.do(room.service.handle({"op": op, "protocol": "0.1"}))
-        assert "send" in refused.value.extra["ops"]
+        assert "send" in raised.value.extra["ops"]
 
 
 @pytest.mark.parametrize(
@@ -115,38 +116,36 @@ def test_unknown_operations(room: Room) -> None:
     ],
     ids=str,
 )
-def test_sends_that_are_refused(room: Room, changed: dict, code: str) -> None:
-    """Sizes in bytes, empty bodies, names that gita does not know: refused with a code, and nothing
-    stored.
-    """
+def test_invalid_sends_are_rejected(room: Room, changed: dict, code: str) -> None:
+    """Oversized fields, empty bodies and unknown repositories return an error and store nothing."""
     room.file_endpoint()
-    with pytest.raises(WakeError) as refused:
+    with pytest.raises(WakeError) as raised:
         room.send(**changed)
-    assert refused.value.code == code
+    assert raised.value.code == code
     assert room.call("history")["high_water"] == 0
 
 
 def test_the_largest_send_fits(room: Room) -> None:
-    """A body of 8,192 bytes and metadata of 4,096 are taken, and fit on an answer's line."""
+    """A body of 8,192 bytes with 4,096 bytes of metadata is accepted and fits in a response line."""
     room.file_endpoint()
     sent = room.send(body="\x01" * 8_192, metadata={"a": "x" * 4_088})
-    answer = protocol.response_line({"op": "message"}, room.call("message", message_id=sent["message_id"]))
-    assert len(answer) < 131_072
+    response = protocol.response_line({"op": "message"}, room.call("message", message_id=sent["message_id"]))
+    assert len(response) < 131_072
     assert room.message(sent["message_id"])["body"] == "\x01" * 8_192
 
 
-def test_several_endpoints_are_never_chosen_from(room: Room) -> None:
-    """Two live endpoints of one repository need a name in the request."""
-    one, two = room.file_endpoint("f"), room.file_endpoint("g")
-    with pytest.raises(WakeError) as refused:
+def test_several_live_endpoints_are_ambiguous(room: Room) -> None:
+    """The request must name an endpoint if the repository has two live ones."""
+    first, second = room.file_endpoint("f"), room.file_endpoint("g")
+    with pytest.raises(WakeError) as raised:
         room.send()
-    assert refused.value.code == "ambiguous_endpoint"
-    assert set(refused.value.extra["endpoints"]) == {one["endpoint_id"], two["endpoint_id"]}
-    assert room.send(endpoint_id=two["endpoint_id"])["endpoint_id"] == two["endpoint_id"]
+    assert raised.value.code == "ambiguous_endpoint"
+    assert set(raised.value.extra["endpoints"]) == {first["endpoint_id"], second["endpoint_id"]}
+    assert room.send(endpoint_id=second["endpoint_id"])["endpoint_id"] == second["endpoint_id"]
 
 
-def test_pages_of_history(room: Room) -> None:
-    """Pages go on where they end in both orders, filters hold, and large bodies make a page shorter."""
+def test_history_is_paginated(room: Room) -> None:
+    """Pagination works in both orders, filters apply, and large bodies shorten a page."""
     room.file_endpoint()
     room.file_endpoint("w", repos=["web"])
     ids = [room.send(f"k{n}", "\x02" * 8_000, correlation_id=f"t{n % 2}")["message_id"] for n in range(12)]
@@ -154,18 +153,18 @@ def test_pages_of_history(room: Room) -> None:
     while after is not None:
         page = room.call("history", after=after, limit=5, include_body=True)
         assert len(protocol.response_line({}, page)) <= 131_072
-        found += [one["message_id"] for one in page["messages"]]
+        found += [message["message_id"] for message in page["messages"]]
         after = page["next"]
     assert found == ids
     down = room.call("history", order="desc", limit=3)
-    assert [one["message_id"] for one in down["messages"]] == ids[:8:-1]
+    assert [message["message_id"] for message in down["messages"]] == ids[:8:-1]
     assert len(room.call("history", correlation_id="t1")["messages"]) == 6
     assert room.call("history", target_repo="web")["messages"] == []
     assert room.call("history", state=["failed"])["messages"] == []
 
 
 def test_statistics(room: Room) -> None:
-    """The service counts states, attempts, reasons and what waits for what."""
+    """`stats` counts messages by state, attempts by outcome, failures by reason, and endpoints."""
     room.file_endpoint()
     room.failing_endpoint(repos=["web"], delivery_max_attempts=1)
     room.send()

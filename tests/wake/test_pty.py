@@ -1,4 +1,4 @@
-"""The terminal that `tessera wake run` owns: wakes go in between the user's keys, never into them."""
+"""The `tessera wake run` terminal, which must never mix a wake with the user's keystrokes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ID = "m_0123456789abcdef"
 
 
 class Terminal:
-    """A user at a terminal in which `tessera wake run` runs our composer, or another command."""
+    """A pseudo-terminal in which `tessera wake run` runs `composer.py` or another command."""
 
     def __init__(
         self, daemon: Daemon, *options: str, wake: tuple[str, ...] = (), command: tuple[str, ...] = ()
@@ -58,7 +58,7 @@ class Terminal:
         self.until(lambda: self.shown, "the program to start")
 
     def read(self) -> None:
-        """Take what is shown, as a terminal does."""
+        """Read all pending terminal output."""
         try:
             while data := os.read(self.master, 65_536):
                 self.shown += data
@@ -68,8 +68,8 @@ class Terminal:
     def type(self, keys: bytes) -> None:
         os.write(self.master, keys)
 
-    def until(self, look: Any, what: str, seconds: float = 20.0) -> Any:
-        return until(lambda: self.read() or look(), what, seconds)
+    def until(self, condition: Any, what: str, seconds: float = 20.0) -> Any:
+        return until(lambda: self.read() or condition(), what, seconds)
 
     def close(self) -> None:
         self.process.kill()
@@ -97,10 +97,8 @@ def terminal(daemon: Daemon) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("options", [(), ("--placeholder",), ("--chunks", "5")], ids=str)
-def test_wakes_arrive(daemon: Daemon, terminal: Any, options: tuple[str, ...]) -> None:
-    """A short wake and one of 8 KiB are each one submit, whole, also where the application reads in pieces or
-    shows a stand-in.
-    """
+def test_wakes_arrive_intact(daemon: Daemon, terminal: Any, options: tuple[str, ...]) -> None:
+    """A short wake and an 8 KiB wake are each submitted once, even with chunked reads or placeholders."""
     daemon.start()
     user = terminal(*options)
     bodies = ["a\nb", "0123 \u4f60\n" * 800]
@@ -114,8 +112,8 @@ def test_wakes_arrive(daemon: Daemon, terminal: Any, options: tuple[str, ...]) -
     assert [body_of(text) for text in user.log.submitted()] == [body.rstrip("\n") for body in bodies]
 
 
-def test_an_enter_that_the_agent_takes_for_text(daemon: Daemon, terminal: Any) -> None:
-    """As in a pane: another Enter within the same attempt, and no second wake before that."""
+def test_enter_treated_as_text_is_retried(daemon: Daemon, terminal: Any) -> None:
+    """Enter is sent again within the same attempt, before the next wake is typed."""
     daemon.start()
     user = terminal("--slow-paste", "1", wake=("--attempts", "1"))
     sent = [daemon.send(f"k{number}", f"body {number}")["message_id"] for number in range(2)]
@@ -126,9 +124,7 @@ def test_an_enter_that_the_agent_takes_for_text(daemon: Daemon, terminal: Any) -
 
 
 def test_draft_and_keys_keep_a_wake_waiting(daemon: Daemon, terminal: Any) -> None:
-    """While the user types, and while a draft stands, nothing is typed and no attempt counted; the wake
-    follows the user's own submit.
-    """
+    """A wake is deferred without an attempt during typing or a draft, until the user submits."""
     daemon.start()
     user = terminal()
     user.type(b"merge only after")
@@ -144,7 +140,7 @@ def test_draft_and_keys_keep_a_wake_waiting(daemon: Daemon, terminal: Any) -> No
 
 
 def test_dialog_gets_no_enter(daemon: Daemon, terminal: Any) -> None:
-    """A menu keeps its choice: nothing is typed while it is open."""
+    """Nothing is typed while a menu is open."""
     daemon.start()
     user = terminal("--dialog")
     until_deferred(daemon, daemon.send("k")["message_id"], "dialog")
@@ -153,7 +149,7 @@ def test_dialog_gets_no_enter(daemon: Daemon, terminal: Any) -> None:
 
 
 def test_without_brackets_nothing_is_typed(daemon: Daemon, terminal: Any) -> None:
-    """An application that asks for no bracketed paste gets nothing."""
+    """An application that does not enable bracketed paste receives nothing."""
     daemon.start()
     user = terminal("--no-brackets")
     sent = daemon.send("k", "a\nb")
@@ -162,7 +158,7 @@ def test_without_brackets_nothing_is_typed(daemon: Daemon, terminal: Any) -> Non
 
 
 def test_plain_gets_one_line(daemon: Daemon, terminal: Any) -> None:
-    """Where the user said so, an application without bracketed paste gets a wake as one line, one submit."""
+    """With `--plain`, an application without bracketed paste receives the wake as one line."""
     daemon.start()
     user = terminal("--no-brackets", wake=("--plain",))
     sent = daemon.send("k", "a\nb")
@@ -171,14 +167,12 @@ def test_plain_gets_one_line(daemon: Daemon, terminal: Any) -> None:
     assert " \u23ce a \u23ce b \u23ce [end of" in text
 
 
-def test_a_simple_question_gets_no_answer(daemon: Daemon) -> None:
-    """A program that asks on a terminal in line mode, where the terminal itself would echo the wake, gets
-    none.
-    """
+def test_line_mode_prompt_gets_no_input(daemon: Daemon) -> None:
+    """A program that asks a question in line mode does not receive the wake."""
     daemon.start()
     master, slave = pty.openpty()
-    asks = "import os; os.write(1, b'\\x1b[?2004hProceed? [Y/n] '); os.write(1, b'got ' + os.read(0, 99))"
-    words = ("run", "--repo", "api", "--", sys.executable, "-c", asks)
+    script = "import os; os.write(1, b'\\x1b[?2004hProceed? [Y/n] '); os.write(1, b'got ' + os.read(0, 99))"
+    words = ("run", "--repo", "api", "--", sys.executable, "-c", script)
     streams = {"stdin": slave, "stdout": slave, "stderr": slave}
     process = subprocess.Popen(daemon.command(*words), env=daemon.env, **streams)
     try:
@@ -193,10 +187,8 @@ def test_a_simple_question_gets_no_answer(daemon: Daemon) -> None:
         os.close(master)
 
 
-def test_restart_of_the_service(daemon: Daemon, terminal: Any) -> None:
-    """A wrapper that was there before the service, or outlives it, takes wakes under the same endpoint
-    again.
-    """
+def test_wrapper_reconnects_after_a_service_restart(daemon: Daemon, terminal: Any) -> None:
+    """The wrapper keeps its endpoint id and receives wakes again."""
     daemon.start()
     user = terminal()
     (before,) = daemon.client.call("endpoints", live=True)["endpoints"]
@@ -209,8 +201,8 @@ def test_restart_of_the_service(daemon: Daemon, terminal: Any) -> None:
     user.until(lambda: daemon.message(sent["message_id"])["state"] == "injected", "the wake")
 
 
-def test_end_of_the_command(daemon: Daemon) -> None:
-    """The wrapper ends with its command's exit code and takes its endpoint along."""
+def test_wrapper_exits_with_its_command(daemon: Daemon) -> None:
+    """The wrapper returns the command's exit code and detaches its endpoint."""
     daemon.start()
     ran = daemon.run("run", "--repo", "api", "--", "sh", "-c", "echo $TESSERA_WAKE_ENDPOINT; exit 7", code=7)
     (endpoint,) = daemon.client.call("endpoints")["endpoints"]
@@ -220,15 +212,13 @@ def test_end_of_the_command(daemon: Daemon) -> None:
 
 
 def test_a_terminal_under_nohup_ends_with_its_command(daemon: Daemon) -> None:
-    """`nohup` keeps a hang-up from the terminal, and SIGTERM still ends it, with the command, which starts
-    with the signals that any program of a terminal starts with.
-    """
+    """Under `nohup` the wrapper ignores SIGHUP but not SIGTERM, and its command ignores no signals."""
     words = ("run", "--repo", "api", "--", "sh", "-c", "grep SigIgn /proc/$$/status; read line")
     streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     process = subprocess.Popen(["nohup", *daemon.command(*words)], env=daemon.env, **streams)
     try:
         ignored = int(process.stdout.readline().removeprefix(b"SigIgn:"), 16)
-        assert ignored & 0x7FFFFFFF == 0  # those that are no real-time signals
+        assert ignored & 0x7FFFFFFF == 0  # mask out the real-time signals
         process.send_signal(signal.SIGHUP)
         with pytest.raises(subprocess.TimeoutExpired):
             process.wait(0.2)
@@ -239,14 +229,12 @@ def test_a_terminal_under_nohup_ends_with_its_command(daemon: Daemon) -> None:
         process.communicate()
 
 
-def test_a_wake_that_stands_there_gets_its_enter_only() -> None:
-    """A wake whose text an earlier attempt has left in the composer is not typed again, and no other one
-    beside it.
-    """
+def test_staged_wake_is_submitted_without_retyping() -> None:
+    """Text left in the input box by an earlier attempt is only submitted, and blocks other wakes."""
     agent = Agent()
     text = frame(ID, "api", "hello")
     assert agent.keyboard.begin(ID, "l1", text, 1_000, 0) is None
-    assert agent.keyboard.step(0, flushed=True) is None  # the processes are looked at
+    assert agent.keyboard.step(0, flushed=True) is None  # this step checks the foreground processes
     agent.take(agent.keyboard.step(0, flushed=True))
     assert agent.keyboard.step(1_000_000, flushed=True) == Ended("l1", states.STAGED, "write_timeout")
     assert agent.keyboard.why_not("m_ffffffffffffffff", 9_000_000) == states.DRAFT
@@ -255,9 +243,10 @@ def test_a_wake_that_stands_there_gets_its_enter_only() -> None:
     assert agent.keyboard.why_not("m_ffffffffffffffff", 20_000_000) is None
 
 
-def test_a_wake_whose_answer_was_lost_is_not_typed_again() -> None:
-    """A service that died before it heard that a wake was typed asks anew, and is told; a repeat is another
-    text and is typed, and so is a wake from long ago.
+def test_wake_is_not_retyped_after_a_lost_response() -> None:
+    """The wrapper remembers recent wakes, in case the service crashed before recording the outcome.
+
+    A repeat has different text and is typed. So is a wake that is too old to be remembered.
     """
     agent = Agent()
     text = frame(ID, "api", "hello")
@@ -274,7 +263,7 @@ def test_a_wake_whose_answer_was_lost_is_not_typed_again() -> None:
 
 
 def test_keys_during_a_wake_follow_it() -> None:
-    """What the user types while a wake goes in is handed over after it, in order."""
+    """Keys pressed while a wake is being typed are forwarded afterwards, in order."""
     agent = Agent()
     agent.keyboard.begin(ID, "l1", frame(ID, "api", "x"), 10_000, 0)
     assert agent.keyboard.keys(b"abc", 10) == b""
@@ -287,40 +276,40 @@ def test_keys_during_a_wake_follow_it() -> None:
     "keys",
     [["\u00e9".encode(), b"\x7f"], [b"abc", b"\x7f\x7f\x7f"]],
 )
-def test_what_was_typed_and_taken_back_is_no_draft(keys: list[bytes]) -> None:
-    """The screen says what stands in the composer, not a count of keys."""
+def test_deleted_text_is_not_a_draft(keys: list[bytes]) -> None:
+    """Drafts are detected from the screen, not by counting keystrokes."""
     agent = Agent()
-    for one in keys:
-        agent.type(one, 0)
+    for key in keys:
+        agent.type(key, 0)
     assert agent.keyboard.why_not(ID, 10_000_000) is None
 
 
-ANSWERS = [
+TERMINAL_REPLIES = [
     b"\x1bP>|tmux 3.3a\x1b\\", b"\x1b[?1;2c", b"\x1b[5;10R", b"\x1b]11;rgb:0000/0000/0000\x07", b"\x1b[I",
     b"\x1b[?2026;2$y", b"\x1b[?0u", b"\x1b[<35;10;10M", b"\x1b[?1;2c\x1b]10;rgb:ffff/ffff/ffff\x1b\\",
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize("answer", ANSWERS, ids=repr)
-def test_what_a_terminal_answers_is_not_typed(answer: bytes) -> None:
-    """A program asks its terminal questions when it starts: the answers reach it, and nobody has typed."""
+@pytest.mark.parametrize("reply", TERMINAL_REPLIES, ids=repr)
+def test_terminal_replies_do_not_count_as_typing(reply: bytes) -> None:
+    """Replies to a program's terminal queries are forwarded and do not defer a wake."""
     agent = Agent()
-    assert agent.keyboard.keys(answer, 0) == answer
+    assert agent.keyboard.keys(reply, 0) == reply
     assert agent.keyboard.why_not(ID, 0) is None
     agent.keyboard.begin(ID, "l", frame(ID, "api", "x"), 10_000, 0)
-    assert agent.keyboard.keys(answer, 0) == answer
+    assert agent.keyboard.keys(reply, 0) == reply
 
 
 @given(st.lists(st.binary(max_size=12), max_size=12))
-def test_any_keys(pieces: list[bytes]) -> None:
-    """Whatever is pressed goes on unchanged."""
+def test_any_keys_are_forwarded(pieces: list[bytes]) -> None:
+    """Arbitrary input is forwarded unchanged."""
     keyboard = Agent().keyboard
     assert b"".join(keyboard.keys(piece, 0) for piece in pieces) == b"".join(pieces)
 
 
 @given(st.lists(st.binary(max_size=40) | st.tuples(st.integers(0, 90), st.integers(0, 40)), max_size=8))
-def test_any_output(pieces: list[bytes | tuple[int, int]]) -> None:
-    """Whatever an application writes and however its window changes, there is a screen of its size."""
+def test_any_output_keeps_the_screen_width(pieces: list[bytes | tuple[int, int]]) -> None:
+    """All rows have the screen's width after arbitrary output and resizes."""
     display = Display()
     for piece in pieces:
         display.feed(piece) if isinstance(piece, bytes) else display.resize(*piece)

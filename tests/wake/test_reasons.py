@@ -1,4 +1,4 @@
-"""Why a wake waits: every word that the room gives as a reason has a sentence, and people get to read it."""
+"""Delay reasons: every reason code has an explanation, and the commands display it."""
 
 from __future__ import annotations
 
@@ -18,13 +18,14 @@ from tests.wake.conftest import Daemon, until
 
 ROOT = Path(__file__).parents[2]
 WAKE = ROOT / "src" / "tessera" / "wake"
-GIVEN = {"Result": 1, "Liveness": 1, "refused": 0, "_fail": 3}  # call -> which argument is the reason
-ANSWERS = {"ready", "why_not", "_why_not", "_closed", "_run"}  # what they return is one
+# function name -> index of its reason argument
+REASON_ARGUMENTS = {"Result": 1, "Liveness": 1, "refused": 0, "_fail": 3}
+RETURNS_REASON = {"ready", "why_not", "_why_not", "_closed", "_run"}  # functions that return a reason
 LINES = "import sys\nwhile True: print('got:', input('> '))"
 
 
 def _texts(node: ast.AST | None) -> Iterator[str]:
-    """The texts that an expression may be, each f-string up to what it fills in."""
+    """Yield the strings that an expression can produce, using the constant prefix of f-strings."""
     match node:
         case ast.Constant(value=str(text)):
             yield text
@@ -37,30 +38,30 @@ def _texts(node: ast.AST | None) -> Iterator[str]:
             yield from _texts(node.orelse)
 
 
-def _given() -> set[str]:
+def _reasons_in_source() -> set[str]:
     found: set[str] = set()
     for path in [*WAKE.glob("*.py"), *(WAKE / "endpoints").glob("*.py"), *(WAKE / "sessions").glob("*.py")]:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call):
-                place = GIVEN.get(getattr(node.func, "id", getattr(node.func, "attr", "")))
+                place = REASON_ARGUMENTS.get(getattr(node.func, "id", getattr(node.func, "attr", "")))
                 found.update(_texts(node.args[place]) if place and len(node.args) > place else ())
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name in ANSWERS:
+            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name in RETURNS_REASON:
                 for part in ast.walk(node):
                     found.update(_texts(part.value) if isinstance(part, ast.Return) else ())
     return found
 
 
 def test_every_reason_has_a_sentence() -> None:
-    """What endpoints and the dispatcher give as a reason is in the table; an f-string by its beginning."""
-    given = _given()
+    """Every reason found in the source, including f-string prefixes, is in `SENTENCES`."""
+    given = _reasons_in_source()
 
     assert {"line_mode", "draft", "pane_in_mode", "command_exit", "cannot append", "lease_lost"} <= given
     ended = {f"endpoint_{state}" for state in states.ENDED}
     assert (given - {"endpoint"} | ended) <= set(delay_reasons.SENTENCES)
 
 
-def test_the_guide_names_reasons_that_there_are() -> None:
-    """Each reason for which the guide says what to do is one that a wake may show."""
+def test_guide_lists_only_real_reasons() -> None:
+    """Every reason in the guide's troubleshooting table is in `SENTENCES`."""
     guide = (ROOT / "docs" / "guides" / "wake.md").read_text()
     table = guide.split("| Reason | What to do |", 1)[1].split("\n\n", 1)[0]
     named = {word for row in table.splitlines() for word in re.findall(r"`([^`]+)`", row.split(" | ")[0])}
@@ -76,14 +77,14 @@ def test_the_guide_names_reasons_that_there_are() -> None:
         ("no server running on /t", "no server running on /t"),
     ],
 )
-def test_a_reason_and_what_the_system_said(reason: str, sentence: str) -> None:
-    """A reason keeps its own text before its sentence; a text that is no reason of ours stands alone."""
+def test_explanation_follows_the_reason(reason: str, sentence: str) -> None:
+    """A known reason is followed by its explanation, and unknown text is returned as is."""
     assert delay_reasons.explained(reason).startswith(sentence)
 
 
 @pytest.fixture
-def lines(daemon: Daemon) -> Iterator[Any]:
-    """A program that reads plain lines in `tessera wake run`, with these options of it."""
+def line_reader(daemon: Daemon) -> Iterator[Any]:
+    """Provide a function that runs a line-reading program under `tessera wake run` with given options."""
     made: list[subprocess.Popen[bytes]] = []
 
     def end() -> None:
@@ -93,7 +94,10 @@ def lines(daemon: Daemon) -> Iterator[Any]:
 
     def make(*options: str) -> None:
         end()
-        until(lambda: not daemon.client.call("endpoints", live=True)["endpoints"], "the last one's end")
+        until(
+            lambda: not daemon.client.call("endpoints", live=True)["endpoints"],
+            "the previous endpoint to detach",
+        )
         options = ("run", "--repo", "api", "--ack-mode", "injected", *options)
         made.append(
             subprocess.Popen(
@@ -109,34 +113,32 @@ def lines(daemon: Daemon) -> Iterator[Any]:
     end()
 
 
-def test_plain_lines_are_explained_and_then_typed(daemon: Daemon, lines: Any) -> None:
-    """A program that reads plain lines keeps wakes waiting; `send --wait`, `show` and `history` say so,
-    also of the one behind, and name `--plain`, with which they are typed.
-    """
+def test_plain_lines_are_explained_and_then_typed(daemon: Daemon, line_reader: Any) -> None:
+    """`send --wait`, `show` and `history` explain `line_mode` and suggest `--plain`, which works."""
     daemon.start()
-    lines()
+    line_reader()
     words = ("--wait", "written", "--within")
-    said = daemon.run("send", "api", "-m", "x", *words, "5", code=1).stdout
-    assert (told := re.match(r"(m_\w+) pending: line_mode\. .*`wake run --plain`", said))
-    said = daemon.run("send", "api", "-m", "y", *words, "0", code=1).stdout
-    assert re.match(rf"m_\w+ pending: behind {told[1]}: line_mode\. .*`wake run --plain`", said)
-    assert "`wake run --plain`" in daemon.run("show", told[1]).stdout
+    stdout = daemon.run("send", "api", "-m", "x", *words, "5", code=1).stdout
+    assert (match := re.match(r"(m_\w+) pending: line_mode\. .*`wake run --plain`", stdout))
+    stdout = daemon.run("send", "api", "-m", "y", *words, "0", code=1).stdout
+    assert re.match(rf"m_\w+ pending: behind {match[1]}: line_mode\. .*`wake run --plain`", stdout)
+    assert "`wake run --plain`" in daemon.run("show", match[1]).stdout
     listed = daemon.run("history").stdout
     assert listed.count("line_mode: The program reads plain lines") == 1
-    lines("--plain")
+    line_reader("--plain")
     daemon.until_state(daemon.send("k2")["message_id"], "injected")
 
 
-def test_a_failed_wake_says_why(daemon: Daemon) -> None:
-    """`send --wait` gives a failed wake's reason, with its sentence."""
+def test_failed_wake_shows_its_reason(daemon: Daemon) -> None:
+    """`send --wait` prints the failure reason and its explanation."""
     daemon.start()
     daemon.run("attach", "--repo", "api", "--attempts", "1", "--command", "false")
-    said = daemon.run("send", "api", "-m", "x", "--wait", "acked", code=1).stdout
-    assert re.match(r"m_\w+ failed: command_exit_1\. The endpoint's command failed", said)
+    stdout = daemon.run("send", "api", "-m", "x", "--wait", "acked", code=1).stdout
+    assert re.match(r"m_\w+ failed: command_exit_1\. The endpoint's command failed", stdout)
 
 
-def test_a_wake_that_arrived_after_all(daemon: Daemon) -> None:
-    """What an earlier attempt failed at is not told as the reason of a wake that was written since."""
+def test_delivered_wake_hides_earlier_failures(daemon: Daemon) -> None:
+    """`history` stops showing a failure reason once the wake has been written."""
     daemon.start()
     old = daemon.run("attach", "--repo", "api", "--attempts", "1", "--command", "false").stdout.strip()
     failed = daemon.run("send", "api", "-m", "x", "--wait", "written", code=1).stdout.split()[0]
@@ -148,26 +150,24 @@ def test_a_wake_that_arrived_after_all(daemon: Daemon) -> None:
     assert "command" not in daemon.run("history").stdout
 
 
-def test_a_name_that_gita_lacks(daemon: Daemon) -> None:
-    """`run` warns of a repository that gita does not know and works all the same; `send` and `attach` refuse
-    it. Each says how to add it. A known name gives no warning.
-    """
+def test_unknown_repository_suggests_gita_add(daemon: Daemon) -> None:
+    """`run` only warns about an unknown repository, while `send` and `attach` reject it."""
     daemon.start()
     warned = daemon.run("run", "--repo", "nowhere", "--", "true").stderr
     assert warned.startswith("warning: ")
     place = ("--file", str(daemon.folder / "o"))
-    for said in (
+    for stderr in (
         warned,
         daemon.run("send", "nowhere", "-m", "x", code=1).stderr,
         daemon.run("attach", "--repo", "nowhere", *place, code=1).stderr,
     ):
-        assert "no repository 'nowhere': add it with `gita add PATH`" in said
+        assert "no repository 'nowhere': add it with `gita add PATH`" in stderr
     assert daemon.run("run", "--repo", "api", "--", "true").stderr == ""
     assert daemon.run("attach", "--repo", "api", "--file", str(daemon.folder / "p")).stderr == ""
 
 
-def test_the_guide_starts(folder: Path) -> None:
-    """The first lines of the guide, pasted in an empty folder, type a wake into a tmux pane, once."""
+def test_guide_quickstart_works(folder: Path) -> None:
+    """The guide's first example, run in an empty directory, types one wake into a tmux pane."""
     guide = (ROOT / "docs" / "guides" / "wake.md").read_text()
     block = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)[0]
     home = folder / "work"
@@ -177,8 +177,8 @@ def test_the_guide_starts(folder: Path) -> None:
         "TESSERA_WAKE_STATE": str(folder / "state"),
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
     }
-    strange = ("TMUX", "TMUX_PANE", "TESSERA_WAKE_GITA_DIR", "TESSERA_WAKE_SOCKET")
-    env = {name: value for name, value in os.environ.items() if name not in strange} | own
+    excluded = ("TMUX", "TMUX_PANE", "TESSERA_WAKE_GITA_DIR", "TESSERA_WAKE_SOCKET")
+    env = {name: value for name, value in os.environ.items() if name not in excluded} | own
     ran = subprocess.run(
         ["bash", "-euo", "pipefail", "-c", f"trap 'kill $!; tmux kill-server' EXIT\n{block}"],
         cwd=home,

@@ -1,4 +1,4 @@
-"""A wake whose endpoint has ended: what it costs, what moves it, and what the one that takes over gets."""
+"""Moving a wake to a replacement endpoint after its own endpoint has ended."""
 
 from __future__ import annotations
 
@@ -9,9 +9,7 @@ from tests.wake.conftest import Daemon, Room
 
 
 def test_the_replacement_gets_the_text(room: Room) -> None:
-    """An endpoint that never had a wake gets its text, though another one had it before; only a second
-    delivery to the same endpoint leaves it out.
-    """
+    """A new endpoint receives the full body. Only a redelivery to the same endpoint omits it."""
     old = room.file_endpoint()
     sent = room.send(body="do it")
     room.step()
@@ -30,9 +28,7 @@ def test_the_replacement_gets_the_text(room: Room) -> None:
 
 
 def test_an_ended_endpoint_costs_no_attempt(room: Room) -> None:
-    """A wake for an endpoint that has ended waits for another one as long as it takes, with the reason, and
-    the same wake again takes it there.
-    """
+    """A wake for an ended endpoint waits indefinitely, and resending it moves it to a new endpoint."""
     old = room.file_endpoint()
     sent = room.send()
     room.call("detach", endpoint_id=old["endpoint_id"])
@@ -54,9 +50,10 @@ def test_an_ended_endpoint_costs_no_attempt(room: Room) -> None:
     assert message["deferred_reason"] is None
 
 
-def test_a_repeated_wake_is_found(room: Room) -> None:
-    """The same wake again gives its message whatever became of its endpoint: nobody there, several, or the
-    one that was named at first ended. Only naming another live endpoint than its own is refused.
+def test_resend_returns_the_original_message(room: Room) -> None:
+    """Resending is idempotent whatever happened to the endpoint.
+
+    It conflicts only if it names another endpoint while the wake's own endpoint is live.
     """
     old = room.file_endpoint()
     sent = room.send(endpoint_id=old["endpoint_id"])
@@ -67,17 +64,17 @@ def test_a_repeated_wake_is_found(room: Room) -> None:
 
     assert room.send("k2")["state"] == "acknowledged"
     assert room.send()["message_id"] == sent["message_id"]
-    one, two = room.file_endpoint("one"), room.file_endpoint("two")
+    first, second = room.file_endpoint("one"), room.file_endpoint("two")
     assert (room.send()["rebound"], room.send("k2")["rebound"]) == (False, False)
-    assert room.send(endpoint_id=two["endpoint_id"])["endpoint_id"] == two["endpoint_id"]
-    assert room.send(endpoint_id=old["endpoint_id"])["endpoint_id"] == two["endpoint_id"]
-    assert room.send("k2", endpoint_id=one["endpoint_id"])["state"] == "acknowledged"
+    assert room.send(endpoint_id=second["endpoint_id"])["endpoint_id"] == second["endpoint_id"]
+    assert room.send(endpoint_id=old["endpoint_id"])["endpoint_id"] == second["endpoint_id"]
+    assert room.send("k2", endpoint_id=first["endpoint_id"])["state"] == "acknowledged"
     with pytest.raises(IdempotencyConflict):
-        room.send(endpoint_id=one["endpoint_id"])
+        room.send(endpoint_id=first["endpoint_id"])
 
 
-def test_why_nobody_takes_a_wake(room: Room) -> None:
-    """A refusal says who is away and why, or what is wrong with the endpoint that was named."""
+def test_unavailable_error_explains_each_endpoint(room: Room) -> None:
+    """The error says which endpoint is stale, or why the requested endpoint cannot be used."""
     folder = room.folder / "aside"
     folder.mkdir()
     away = room.file_endpoint("away", target={"path": str(folder / "x.txt")})
@@ -93,17 +90,15 @@ def test_why_nobody_takes_a_wake(room: Room) -> None:
         ended["endpoint_id"]: "it is detached (lunch)",
         "e_nowhere": "it does not exist",
     }
-    for endpoint_id, says in reasons.items():
-        with pytest.raises(Unavailable) as refused:
+    for endpoint_id, expected in reasons.items():
+        with pytest.raises(Unavailable) as raised:
             room.send(endpoint_id=endpoint_id)
-        assert says in refused.value.detail
+        assert expected in raised.value.detail
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
-def test_a_retry_takes_it_to_another_endpoint(room: Room, has_failed: bool) -> None:
-    """A retry moves a wake off an endpoint that has ended, whether it has failed or still waits: to the only
-    live one, or to the one that is named.
-    """
+def test_retry_moves_a_wake_to_another_endpoint(room: Room, has_failed: bool) -> None:
+    """A retry moves a failed or waiting wake from an ended endpoint to the requested live one."""
     old = room.failing_endpoint(delivery_max_attempts=1)
     sent = room.send()
     if has_failed:
@@ -112,21 +107,21 @@ def test_a_retry_takes_it_to_another_endpoint(room: Room, has_failed: bool) -> N
     if not has_failed:
         with pytest.raises(Unavailable):
             room.call("retry", message_id=sent["message_id"])
-    one, two = room.file_endpoint("one"), room.file_endpoint("two")
-    with pytest.raises(AmbiguousEndpoint) as refused:
+    first, second = room.file_endpoint("one"), room.file_endpoint("two")
+    with pytest.raises(AmbiguousEndpoint) as raised:
         room.call("retry", message_id=sent["message_id"])
-    assert set(refused.value.extra["endpoints"]) == {one["endpoint_id"], two["endpoint_id"]}
+    assert set(raised.value.extra["endpoints"]) == {first["endpoint_id"], second["endpoint_id"]}
 
-    answer = room.call("retry", message_id=sent["message_id"], endpoint_id=two["endpoint_id"])
+    response = room.call("retry", message_id=sent["message_id"], endpoint_id=second["endpoint_id"])
     room.step()
 
-    assert (answer["state"], answer["endpoint_id"]) == ("pending", two["endpoint_id"])
+    assert (response["state"], response["endpoint_id"]) == ("pending", second["endpoint_id"])
     assert room.message(sent["message_id"])["state"] == "awaiting_ack"
     assert "hello" in (room.folder / "two.txt").read_text()
 
 
-def test_a_retry_before_there_is_another_endpoint(room: Room) -> None:
-    """A failed wake whose endpoint has ended waits for another one after a retry, and says so."""
+def test_retry_waits_for_a_new_endpoint(room: Room) -> None:
+    """A retried wake stays pending with the reason `endpoint_detached` while no endpoint is live."""
     old = room.failing_endpoint(delivery_max_attempts=1)
     sent = room.send()
     room.step()
@@ -137,10 +132,8 @@ def test_a_retry_before_there_is_another_endpoint(room: Room) -> None:
     assert room.message(sent["message_id"])["state"] == "pending"
 
 
-def test_the_exit_code_of_a_wake_that_nobody_gets(daemon: Daemon) -> None:
-    """`send` exits 1 for a wake that waits for an ended endpoint or has failed, and says what delivers it;
-    that command does.
-    """
+def test_undeliverable_wake_exits_with_1(daemon: Daemon) -> None:
+    """`send` exits with 1 for a failed or stranded wake, and the command it suggests delivers it."""
     daemon.start()
     old = daemon.register("hook", {"command": ["false"]}, name="old", delivery_max_attempts=1)
     words = ("send", "api", "-m", "deploy now", "--key")
@@ -149,9 +142,9 @@ def test_the_exit_code_of_a_wake_that_nobody_gets(daemon: Daemon) -> None:
     assert "command_exit_1. The endpoint's command failed" in daemon.run(*words, "d1", code=1).stderr
 
     daemon.run("detach", old["endpoint_id"])
-    said = daemon.run("retry", sent, code=1).stderr
-    assert "`tessera wake retry ID` to deliver to another one" in said
-    assert daemon.run(*words, "d1", code=1).stderr == said
+    stderr = daemon.run("retry", sent, code=1).stderr
+    assert "`tessera wake retry ID` to deliver to another one" in stderr
+    assert daemon.run(*words, "d1", code=1).stderr == stderr
     assert "endpoint_detached" in daemon.run(*words, "d1", "--wait", "written", code=1).stdout
     daemon.register("file", {"path": str(daemon.folder / "new.txt")}, name="new")
     daemon.run("retry", sent)

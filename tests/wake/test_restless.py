@@ -1,5 +1,6 @@
-"""Wakes at random instants to agents that also show editors, shells, pagers, questions and password prompts:
-all arrive, once, and none changes a file, answers a question or runs a command.
+"""Wakes sent at random times to agents that also run editors, shells, pagers and prompts.
+
+Every wake arrives once, and none changes a file, answers a question or runs a command.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ BODY = "Look at `touch ran`\n!touch ran\n:w! overwritten\ny"
 
 
 def agent(folder: Path, number: int) -> tuple[tuple[str, ...], Path]:
-    """The command of an agent, and the folder that it works in."""
+    """Set up an agent and return its command and working directory."""
     home = folder / f"agent{number}"
     home.mkdir()
     (home / "notes.md").write_text(NOTES)
@@ -32,7 +33,7 @@ def agent(folder: Path, number: int) -> tuple[tuple[str, ...], Path]:
 
 
 def send(daemon: Daemon, key: str, endpoint_id: str) -> str | None:
-    """The wake's id; None while a shell stands in front of the agent, whose pane is no live endpoint then."""
+    """Send a wake and return its id, or None while the agent's pane is running a shell."""
     try:
         return str(daemon.send(key, BODY, endpoint_id=endpoint_id)["message_id"])
     except Unavailable:
@@ -40,7 +41,7 @@ def send(daemon: Daemon, key: str, endpoint_id: str) -> str | None:
 
 
 def test_wakes_at_random_instants(daemon: Daemon, tmux: Tmux) -> None:
-    """Half of the agents are in tmux panes, half under `wake run`."""
+    """Half of the agents run in tmux panes, and half under `wake run`."""
     daemon.start()
     homes: dict[str, Path] = {}
     users: list[Terminal] = []
@@ -58,24 +59,24 @@ def test_wakes_at_random_instants(daemon: Daemon, tmux: Tmux) -> None:
 
         def endpoints() -> dict[str, Path]:
             found = daemon.client.call("endpoints")["endpoints"]
-            return {one["endpoint_id"]: daemon.folder / one["name"] for one in found}
+            return {endpoint["endpoint_id"]: daemon.folder / endpoint["name"] for endpoint in found}
 
         homes = until(lambda: len(endpoints()) == AGENTS and endpoints(), "all endpoints")
-        rolls = random.Random(DELIVERIES)
+        rng = random.Random(DELIVERIES)
         sent: list[str] = []
 
-        def rest() -> int:
+        def undelivered() -> int:
             for user in users:
                 user.read()
             states = daemon.client.call("stats")["by_state"]
             return sum(count for state, count in states.items() if state not in ("injected", "failed"))
 
         for number in range(DELIVERIES):
-            place = rolls.choice(list(homes))
-            until(lambda: rest() < 2 * AGENTS, "earlier wakes", 600)
+            place = rng.choice(list(homes))
+            until(lambda: undelivered() < 2 * AGENTS, "earlier wakes", 600)
             sent.append(until(lambda: send(daemon, f"k{number}", place), "a live endpoint"))  # noqa: B023
-            select.select([], [], [], rolls.uniform(0, 0.5))
-        until(lambda: rest() == 0, "the last wakes", 900)
+            select.select([], [], [], rng.uniform(0, 0.5))
+        until(lambda: undelivered() == 0, "the last wakes", 900)
     finally:
         for user in users:
             user.close()

@@ -1,4 +1,4 @@
-"""The judge of screens: what counts as an empty composer, as a draft, as a question, as a wake of ours."""
+"""Screen analysis: recognising an empty input box, a draft, a dialog and a pasted wake."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ TYPED = PromptStyle()
 
 
 def screen(rows: str, cursor: tuple[int, int] | None = None, width: int = 120) -> Screen:
-    """A screen of these rows; `cursor` as column and row, or hidden."""
+    """Build a screen from text. `cursor` is (column, row), or None if hidden."""
     return Screen(rows=tuple(cells(row) for row in rows.split("\n")), cursor=cursor, width=width)
 
 
 @pytest.mark.parametrize(
-    ("rows", "cursor", "answer"),
+    ("rows", "cursor", "expected"),
     [
         ("> ", (2, 0), None),
         ("old text\n\n\u203a \x1b[2mAsk for anything\x1b[0m", (2, 2), None),
@@ -56,9 +56,9 @@ def screen(rows: str, cursor: tuple[int, int] | None = None, width: int = 120) -
         (":", (1, 0), "not_at_prompt"),
     ],
 )
-def test_empty_or_not(rows: str, cursor: tuple[int, int] | None, answer: str | None) -> None:
-    """A prompt mark with nothing but faint text after it is an empty composer; all else is not."""
-    assert why_not(screen(rows, cursor), TYPED) == answer
+def test_empty_input_box_is_detected(rows: str, cursor: tuple[int, int] | None, expected: str | None) -> None:
+    """An input box is empty only if nothing but dim text follows the prompt symbol."""
+    assert why_not(screen(rows, cursor), TYPED) == expected
 
 
 CLAUDE_BEFORE = (
@@ -70,32 +70,32 @@ CODEX_AFTER = f"\n\x1b[38;5;244m{RULE}\n\x1b[39m  model \u00b7 /folder"
 
 
 @pytest.mark.parametrize(
-    ("line", "answer"),
+    ("line", "expected"),
     [
         ("\x1b[39m\u276f\u00a0\x1b[7m \x1b[0m", None),
-        ("\x1b[38;5;248m\u276f\u00a0\x1b[7m\x1b[39m \x1b[0m", None),  # while it works
+        ("\x1b[38;5;248m\u276f\u00a0\x1b[7m\x1b[39m \x1b[0m", None),  # while busy
         ("\x1b[39m\u276f\u00a0\x1b[7mr\x1b[0;2mun the tests\x1b[0m", None),
         ("\x1b[39m\u276f\u00a0half a draft\x1b[7m \x1b[0m", "draft"),
         ("\x1b[39m\u276f\u00a0\x1b[7mh\x1b[0malf a draft", "draft"),
-        ("!\u00a0\x1b[7m\x1b[39m \x1b[0m", "not_at_prompt"),  # a line for its shell
+        ("!\u00a0\x1b[7m\x1b[39m \x1b[0m", "not_at_prompt"),  # shell mode
     ],
 )
-def test_claude_code(line: str, answer: str | None) -> None:
-    """The composer of Claude Code stands between two rules, with a drawn cursor and a no-break space."""
-    assert why_not(screen(CLAUDE_BEFORE + line + CLAUDE_AFTER), TYPED) == answer
+def test_claude_code_input_box(line: str, expected: str | None) -> None:
+    """Claude Code draws its input box between two rules, with its own cursor and a no-break space."""
+    assert why_not(screen(CLAUDE_BEFORE + line + CLAUDE_AFTER), TYPED) == expected
 
 
-def test_claude_code_asks() -> None:
-    """A question of Claude Code takes the composer's place, and an earlier prompt above it is none."""
-    asks = " Do you want to proceed?\n \u276f 1. Yes\n   2. No\n\n esc to cancel"
-    told = "  Auto mode cannot check this.\n\n  enter to stay \u00b7 esc to cancel"
+def test_claude_code_dialog() -> None:
+    """A Claude Code dialog replaces the input box, and an earlier prompt above it is ignored."""
+    question = " Do you want to proceed?\n \u276f 1. Yes\n   2. No\n\n esc to cancel"
+    notice = "  Auto mode cannot check this.\n\n  enter to stay \u00b7 esc to cancel"
 
-    assert why_not(screen(CLAUDE_BEFORE + asks), TYPED) == "dialog"
-    assert why_not(screen(CLAUDE_BEFORE + told), TYPED) == "no_prompt"
+    assert why_not(screen(CLAUDE_BEFORE + question), TYPED) == "dialog"
+    assert why_not(screen(CLAUDE_BEFORE + notice), TYPED) == "no_prompt"
 
 
 @pytest.mark.parametrize(
-    ("line", "column", "answer"),
+    ("line", "column", "expected"),
     [
         ("\x1b[1m\u203a\x1b[0m \x1b[2mAsk Codex to do anything\x1b[0m", 2, None),
         ("\x1b[1m\u203a\x1b[0m half a draft", 14, "draft"),
@@ -103,22 +103,20 @@ def test_claude_code_asks() -> None:
         ("\x1b[1;38;5;9m!\x1b[0m", 2, "not_at_prompt"),
     ],
 )
-def test_codex(line: str, column: int, answer: str | None) -> None:
-    """The composer of Codex, with the terminal's own cursor."""
-    assert why_not(screen(CODEX_BEFORE + line + CODEX_AFTER, (column, 5)), TYPED) == answer
+def test_codex_input_box(line: str, column: int, expected: str | None) -> None:
+    """Codex uses the terminal's own cursor in its input box."""
+    assert why_not(screen(CODEX_BEFORE + line + CODEX_AFTER, (column, 5)), TYPED) == expected
 
 
-def test_codex_asks() -> None:
-    """A question of Codex, with its choice reversed and no cursor."""
-    asks = "\x1b[1;7m\u203a 1. Yes, proceed (y)\x1b[0m\n  2. No (esc)\n\n  Press enter to confirm"
+def test_codex_dialog() -> None:
+    """A Codex dialog shows the selection in reverse video and hides the cursor."""
+    question = "\x1b[1;7m\u203a 1. Yes, proceed (y)\x1b[0m\n  2. No (esc)\n\n  Press enter to confirm"
 
-    assert why_not(screen(CODEX_BEFORE + asks), TYPED) == "dialog"
+    assert why_not(screen(CODEX_BEFORE + question), TYPED) == "dialog"
 
 
-def test_what_the_user_has_said() -> None:
-    """A place without a prompt mark, one for plain lines, and a shell are places to type where that was asked
-    for.
-    """
+def test_optional_prompt_styles() -> None:
+    """Promptless, line-mode and shell prompts accept wakes when the user has opted in."""
     promptless, lines, shell = PromptStyle(promptless=True), PromptStyle(lines=True), PromptStyle(shell=True)
 
     assert why_not(screen("said before\n", (0, 1)), promptless) is None
@@ -130,47 +128,48 @@ def test_what_the_user_has_said() -> None:
     assert why_not(screen("user@host:~/x$ rm", (17, 0)), shell) == "draft"
 
 
-def standing(
-    rows: str, cursor: tuple[int, int] | None, *, manner: PromptStyle = TYPED, width: int = 120
+def presence_of(
+    rows: str, cursor: tuple[int, int] | None, *, style: PromptStyle = TYPED, width: int = 120
 ) -> str:
-    return presence(screen(rows, cursor, width), manner, ID, (TEXT,))
+    return presence(screen(rows, cursor, width), style, ID, (TEXT,))
 
 
-def test_a_wake_in_the_composer() -> None:
-    """A wake stands alone when it follows a prompt mark with nothing before or behind it, however it is
-    wrapped and whatever its lines begin with; a line end that an Enter added changes nothing.
+def test_wake_is_detected_in_the_input_box() -> None:
+    """A wake is `alone` if it is the only text after the prompt symbol.
+
+    Wrapping, quoted lines and a newline added by Enter make no difference.
     """
     shown = TEXT.replace("\n", "\n  ")
     quoting = frame(ID, "api", "> quoted\n\n> twice").replace("\n", "\n  ")
     line = "> " + one_line(TEXT)
     wrapped = "\n".join(line[at : at + 50] for at in range(0, len(line), 50))
 
-    assert standing(f"> {shown}", (85, 2)) == "alone"
-    assert standing(f"> {shown}\n  ", (2, 3)) == "alone"
-    assert standing(f"> {quoting}", (85, 4)) == "alone"
-    assert standing(wrapped, (len(line) % 50, len(line) // 50), width=50) == "alone"
-    assert standing(f"{RULE}\n\u276f\u00a0{shown}\x1b[7m \x1b[0m\n{RULE}\n  hints", None) == "alone"
-    assert standing(f"> draft{shown}", (85, 2)) == "mixed"
-    assert standing(f"> draft\n  {shown}", (85, 3)) == "mixed"
-    assert standing(f"> {shown}abc", (88, 2)) == "mixed"
-    assert standing(f"> {shown[:90]}", (60, 1)) == "mixed"
-    assert standing("> ", (2, 0)) == "absent"
+    assert presence_of(f"> {shown}", (85, 2)) == "alone"
+    assert presence_of(f"> {shown}\n  ", (2, 3)) == "alone"
+    assert presence_of(f"> {quoting}", (85, 4)) == "alone"
+    assert presence_of(wrapped, (len(line) % 50, len(line) // 50), width=50) == "alone"
+    assert presence_of(f"{RULE}\n\u276f\u00a0{shown}\x1b[7m \x1b[0m\n{RULE}\n  hints", None) == "alone"
+    assert presence_of(f"> draft{shown}", (85, 2)) == "mixed"
+    assert presence_of(f"> draft\n  {shown}", (85, 3)) == "mixed"
+    assert presence_of(f"> {shown}abc", (88, 2)) == "mixed"
+    assert presence_of(f"> {shown[:90]}", (60, 1)) == "mixed"
+    assert presence_of("> ", (2, 0)) == "absent"
     other = frame("m_ffffffffffffffff", "api", "hello").replace("\n", "\n  ")
-    assert standing(f"> {other}", (85, 2)) == "absent"
+    assert presence_of(f"> {other}", (85, 2)) == "absent"
 
 
-def test_a_wake_that_was_taken() -> None:
-    """After Enter the wake has left the composer when that is empty, holds something else, or is no more."""
+def test_submitted_wake_is_absent() -> None:
+    """A wake is `absent` once the input box is empty, holds other text or has disappeared."""
     shown = TEXT.replace("\n", "\n  ")
 
-    assert standing(f"> {shown}\n\n> ", (2, 4)) == "absent"
-    assert standing(f"> {shown}\n\n> next dra", (10, 4)) == "absent"
-    assert standing(f"> {shown}\n\nworking", (7, 4)) == "absent"
-    assert standing("working", (0, 0)) == "absent"
+    assert presence_of(f"> {shown}\n\n> ", (2, 4)) == "absent"
+    assert presence_of(f"> {shown}\n\n> next dra", (10, 4)) == "absent"
+    assert presence_of(f"> {shown}\n\nworking", (7, 4)) == "absent"
+    assert presence_of("working", (0, 0)) == "absent"
 
 
-def test_a_wake_whose_beginning_has_left_the_screen() -> None:
-    """Of a long wake the composer may show the end alone: that is enough if it is this wake's."""
+def test_scrolled_wake_is_detected_by_its_end() -> None:
+    """The visible end of a long wake is enough if it matches the wake's text."""
     text = frame(ID, "api", "\n".join(f"line {number}" for number in range(100)))
     shown = "\n".join("  " + line for line in text.split("\n")[-30:])
     cursor = (85, 29)
@@ -179,14 +178,14 @@ def test_a_wake_whose_beginning_has_left_the_screen() -> None:
     assert presence(screen(shown.replace("line 90", "line x"), cursor), TYPED, ID, (text,)) == "absent"
 
 
-def test_a_stand_in() -> None:
-    """A stand-in counts when its numbers fit the text and it stands alone after the mark."""
+def test_paste_placeholder_counts_as_the_wake() -> None:
+    """A placeholder counts if its size matches the text and nothing else follows the prompt symbol."""
     fitting = f"[Pasted Content {len(TEXT)} chars]"
 
-    assert standing(f"> {fitting}", (9, 0)) == "alone"
-    assert standing("> [Pasted text #1 +2 lines]", (9, 0)) == "alone"
-    assert standing("> [Pasted Content 9999 chars]", (9, 0)) == "mixed"
-    assert standing(f"> draft {fitting}", (9, 0)) == "mixed"
+    assert presence_of(f"> {fitting}", (9, 0)) == "alone"
+    assert presence_of("> [Pasted text #1 +2 lines]", (9, 0)) == "alone"
+    assert presence_of("> [Pasted Content 9999 chars]", (9, 0)) == "mixed"
+    assert presence_of(f"> draft {fitting}", (9, 0)) == "mixed"
 
 
 rows_of = st.lists(st.text(alphabet="> 1.abYes\u276f\x1b[2m7;0\u4f60", max_size=12), min_size=1, max_size=5)
@@ -194,7 +193,7 @@ rows_of = st.lists(st.text(alphabet="> 1.abYes\u276f\x1b[2m7;0\u4f60", max_size=
 
 @given(rows_of, st.none() | st.tuples(st.integers(0, 12), st.integers(0, 6)))
 def test_any_screen_is_read(rows: list[str], cursor: tuple[int, int] | None) -> None:
-    """Every screen gets an answer, and no screen without the wake's words holds a wake."""
+    """Any screen can be analysed, and a screen without the wake's text never contains the wake."""
     drawn = screen("\n".join(rows), cursor)
 
     assert why_not(drawn, TYPED) in (None, *REASONS)

@@ -1,6 +1,4 @@
-"""How a delivery moves, on a scripted clock: every row of the table, the delays, the caps, the clock
-itself.
-"""
+"""Delivery state transitions, retry delays, attempt limits and clock changes, on a scripted clock."""
 
 from __future__ import annotations
 
@@ -12,7 +10,7 @@ from tests.wake.conftest import Room
 
 
 def test_written_waits_for_its_acknowledgement(room: Room) -> None:
-    """A wake is pending, written, awaits its acknowledgement for 30 seconds, and is acknowledged once."""
+    """A written wake waits 30 seconds for an acknowledgement, and acknowledging is idempotent."""
     room.file_endpoint()
     sent = room.send()
     assert sent["state"] == "pending"
@@ -20,7 +18,7 @@ def test_written_waits_for_its_acknowledgement(room: Room) -> None:
     message = room.message(sent["message_id"])
     assert (message["state"], message["attempt_count"]) == ("awaiting_ack", 1)
     assert message["ack_deadline_at"] == message["updated_at"] + 30_000
-    assert [one["outcome"] for one in message["attempts"]] == ["written"]
+    assert [attempt["outcome"] for attempt in message["attempts"]] == ["written"]
     first = room.call("ack", message_id=sent["message_id"], source="agent")
     again = room.call("ack", message_id=sent["message_id"], source="agent")
     assert (first["already"], again["already"]) == (False, True)
@@ -28,7 +26,7 @@ def test_written_waits_for_its_acknowledgement(room: Room) -> None:
 
 
 def test_injected_is_complete_once_written(room: Room) -> None:
-    """With the injected policy a written wake needs nothing more, and an acknowledgement is still taken."""
+    """In `injected` mode a written wake is complete, but can still be acknowledged."""
     room.file_endpoint(delivery_ack_mode="injected")
     sent = room.send()
     room.step()
@@ -38,8 +36,8 @@ def test_injected_is_complete_once_written(room: Room) -> None:
     assert room.call("ack", message_id=sent["message_id"])["was"] == "injected"
 
 
-def test_delays_of_nine_attempts(room: Room) -> None:
-    """Failed attempts wait 5, 15, 60 and then always 300 seconds, and the ninth is the last."""
+def test_retry_backoff_schedule(room: Room) -> None:
+    """Retries wait 5, 15, 60 and then 300 seconds, until the ninth attempt fails the wake."""
     room.failing_endpoint(delivery_max_attempts=9)
     sent = room.send()
     delays = []
@@ -56,10 +54,8 @@ def test_delays_of_nine_attempts(room: Room) -> None:
     assert (message["attempt_count"], message["last_failure_reason"]) == (9, "command_exit_1: ")
 
 
-def test_acknowledgement_timeout_redelivers_at_once(room: Room) -> None:
-    """The deadline is the wait: the same wake is written again at once, says that it is a repeat, and
-    fails with `ack_timeout` at its cap.
-    """
+def test_acknowledgement_timeout_redelivers_immediately(room: Room) -> None:
+    """The wake is redelivered as a repeat without backoff, and fails with `ack_timeout` at the limit."""
     room.file_endpoint(delivery_max_attempts=2)
     sent = room.send(body="only once in full")
     room.step()
@@ -75,28 +71,28 @@ def test_acknowledgement_timeout_redelivers_at_once(room: Room) -> None:
 
 
 def test_late_acknowledgement_wins(room: Room) -> None:
-    """An acknowledgement after the failure ends the wake as acknowledged and says that it was late."""
+    """An acknowledgement after the failure marks the wake as acknowledged and late."""
     room.file_endpoint(delivery_max_attempts=1)
     sent = room.send()
     room.step()
     room.pass_seconds(31)
     assert room.message(sent["message_id"])["state"] == "failed"
-    answer = room.call("ack", message_id=sent["message_id"], source="operator")
-    assert (answer["late"], answer["was"]) == (True, "failed")
+    response = room.call("ack", message_id=sent["message_id"], source="operator")
+    assert (response["late"], response["was"]) == (True, "failed")
     room.pass_seconds(1_000)
     message = room.message(sent["message_id"])
     assert (message["state"], message["ack_late"], message["attempt_count"]) == ("acknowledged", True, 1)
 
 
-def test_retry_takes_failed_only(room: Room) -> None:
-    """A retry resets a failed wake's attempts, keeps their total, and refuses every other state."""
+def test_retry_accepts_only_failed_wakes(room: Room) -> None:
+    """A retry resets the attempt count, keeps the total, and is rejected in other states."""
     room.failing_endpoint(delivery_max_attempts=1)
     sent = room.send()
     with pytest.raises(InvalidState):
         room.call("retry", message_id=sent["message_id"])
     room.step()
-    answer = room.call("retry", message_id=sent["message_id"])
-    assert answer == {"state": "pending", "attempt_count": 0, "retry_count": 1}
+    response = room.call("retry", message_id=sent["message_id"])
+    assert response == {"state": "pending", "attempt_count": 0, "retry_count": 1}
     assert room.message(sent["message_id"])["total_attempts"] == 1
     room.call("ack", message_id=sent["message_id"])
     with pytest.raises(InvalidState):
@@ -105,8 +101,8 @@ def test_retry_takes_failed_only(room: Room) -> None:
         room.call("retry", message_id="m_nowhere")
 
 
-def test_same_key_same_wake(room: Room) -> None:
-    """The same request gives the first message; another body, sender or target under its key is refused."""
+def test_send_is_idempotent(room: Room) -> None:
+    """Reusing a key returns the first message, or conflicts if the body, sender or target differs."""
     room.file_endpoint()
     room.file_endpoint("w", repos=["web"])
     first = room.send()
@@ -114,16 +110,14 @@ def test_same_key_same_wake(room: Room) -> None:
     assert again["message_id"] == first["message_id"]
     assert (again["deduplicated"], again["differs"]) == (True, ["metadata"])
     for change in ({"body": "other"}, {"sender_repo": "web"}, {"target_repo": "web"}):
-        with pytest.raises(IdempotencyConflict) as refused:
+        with pytest.raises(IdempotencyConflict) as raised:
             room.send(**change)
-        assert refused.value.extra["differs"] == list(change)
+        assert raised.value.extra["differs"] == list(change)
     assert room.send(client_id="another")["message_id"] != first["message_id"]
 
 
 def test_no_live_endpoint_makes_no_message(room: Room) -> None:
-    """A wake for nobody is refused as unavailable, before and after an endpoint was there, and stores
-    nothing.
-    """
+    """A send without a live endpoint raises Unavailable and stores nothing."""
     with pytest.raises(Unavailable):
         room.send()
     room.call("detach", endpoint_id=room.file_endpoint()["endpoint_id"])
@@ -132,16 +126,14 @@ def test_no_live_endpoint_makes_no_message(room: Room) -> None:
     assert room.call("history")["high_water"] == 0
 
 
-def test_rebinding(room: Room) -> None:
-    """A repeated wake moves to a named endpoint only when its own is no longer live; attempts stay
-    counted.
-    """
+def test_resend_rebinds_only_from_an_ended_endpoint(room: Room) -> None:
+    """A resent wake moves to the requested endpoint only if its own is no longer live."""
     old = room.file_endpoint()
     new = room.file_endpoint("g")
     sent = room.send(endpoint_id=old["endpoint_id"])
-    with pytest.raises(IdempotencyConflict) as refused:
+    with pytest.raises(IdempotencyConflict) as raised:
         room.send(endpoint_id=new["endpoint_id"])
-    assert refused.value.extra["differs"] == ["endpoint_id"]
+    assert raised.value.extra["differs"] == ["endpoint_id"]
     room.call("detach", endpoint_id=old["endpoint_id"])
     room.step()
     moved = room.send(endpoint_id=new["endpoint_id"])
@@ -155,7 +147,7 @@ def test_rebinding(room: Room) -> None:
 
 
 def test_a_failed_wake_rebinds_but_stays_failed(room: Room) -> None:
-    """Only a retry wakes a failed one again, and then at its new endpoint."""
+    """Only a retry redelivers a failed wake, and it uses the new endpoint."""
     old = room.failing_endpoint(delivery_max_attempts=1)
     sent = room.send()
     room.step()
@@ -167,21 +159,21 @@ def test_a_failed_wake_rebinds_but_stays_failed(room: Room) -> None:
     assert room.message(sent["message_id"])["state"] == "awaiting_ack"
 
 
-def test_a_name_is_taken_from_a_live_endpoint_only_on_purpose(room: Room) -> None:
-    """Registering a live name again is refused; with `replace` the old endpoint ends and keeps its wakes."""
+def test_live_endpoint_name_requires_replace(room: Room) -> None:
+    """Registering a live endpoint's name fails unless `replace` is set, which ends the old endpoint."""
     old = room.file_endpoint()
     with pytest.raises(EndpointLive):
         room.file_endpoint()
     new = room.file_endpoint(replace=True)
     assert new["replaced"] == old["endpoint_id"]
-    states_of = {one["endpoint_id"]: one["state"] for one in room.call("endpoints")["endpoints"]}
+    states_of = {
+        endpoint["endpoint_id"]: endpoint["state"] for endpoint in room.call("endpoints")["endpoints"]
+    }
     assert states_of == {old["endpoint_id"]: "replaced", new["endpoint_id"]: "live"}
 
 
-def test_lease_that_ran_out(room: Room) -> None:
-    """A writer that dies after its claim costs one attempt, after its lease; its late word changes
-    nothing.
-    """
+def test_expired_lease_costs_an_attempt(room: Room) -> None:
+    """A writer that crashes after claiming costs one attempt, and its late report keeps the state."""
     from tessera.wake import deliveries
 
     room.file_endpoint()
@@ -200,21 +192,21 @@ def test_lease_that_ran_out(room: Room) -> None:
 
 
 def test_acknowledgement_beats_the_writer(room: Room) -> None:
-    """An acknowledgement during an attempt ends it, and the writer's word is no more than a note."""
+    """An acknowledgement during an attempt is final, whatever the writer reports afterwards."""
     from tessera.wake import deliveries
 
     room.file_endpoint()
     sent = room.send()
     taken = room.service.store.run(deliveries.claim, sent["message_id"])
     room.call("ack", message_id=sent["message_id"])
-    said = room.service.store.run(deliveries.report, sent["message_id"], taken.lease_id, "staged", "x")
-    assert said == "acknowledged"
+    state = room.service.store.run(deliveries.report, sent["message_id"], taken.lease_id, "staged", "x")
+    assert state == "acknowledged"
     assert room.message(sent["message_id"])["state"] == "acknowledged"
 
 
 @pytest.mark.parametrize("seconds", [3_600.0, -3_600.0, 900_000.0])
-def test_a_clock_that_is_set(room: Room, seconds: float) -> None:
-    """Setting the wall clock costs no attempt and brings no deadline nearer or further away."""
+def test_wall_clock_changes_do_not_move_deadlines(room: Room, seconds: float) -> None:
+    """Setting the wall clock neither costs an attempt nor changes a deadline."""
     room.file_endpoint()
     sent = room.send()
     room.step()
@@ -229,13 +221,13 @@ def test_a_clock_that_is_set(room: Room, seconds: float) -> None:
 
 
 def test_a_restart_keeps_everything(room: Room) -> None:
-    """Receipts, keys and due attempts survive a restart of the service."""
+    """Messages, idempotency keys and due attempts survive a restart of the service."""
     room.file_endpoint()
     first, second = room.send("k1"), room.send("k2")
     room.step()
     room.reopen()
     assert room.send("k1")["message_id"] == first["message_id"]
-    assert [one["message_id"] for one in room.call("history")["messages"]] == [
+    assert [message["message_id"] for message in room.call("history")["messages"]] == [
         first["message_id"],
         second["message_id"],
     ]
@@ -243,19 +235,19 @@ def test_a_restart_keeps_everything(room: Room) -> None:
     assert room.message(second["message_id"])["attempt_count"] == 2
 
 
-def test_one_writer_in_order_of_admission(room: Room) -> None:
-    """Fifty wakes for one endpoint arrive whole, each once, in the order in which they were admitted."""
+def test_wakes_are_delivered_in_admission_order(room: Room) -> None:
+    """Fifty wakes for one endpoint each arrive once, in order."""
     room.file_endpoint()
     sent = [room.send(f"k{number}", f"body {number}", client_id=f"c{number % 5}") for number in range(50)]
     room.step()
     text = (room.folder / "f.txt").read_text()
-    assert [text.count(f"[Tessera wake {one['message_id']} ") for one in sent] == [1] * 50
-    places = [text.index(one["message_id"]) for one in sent]
-    assert places == sorted(places)
+    assert [text.count(f"[Tessera wake {message['message_id']} ") for message in sent] == [1] * 50
+    positions = [text.index(message["message_id"]) for message in sent]
+    assert positions == sorted(positions)
 
 
-def test_every_transition_of_the_table_is_one_that_moves_can_make() -> None:
-    """The table has every state, and every event that it names is one that is noted."""
+def test_transition_table_covers_every_state() -> None:
+    """Every state is reachable, only `acknowledged` is final, and the retry delays match the schedule."""
     assert {after for _, after in states.DELIVERY} == set(states.DELIVERY_STATES)
     leaving = {before for before, _ in states.DELIVERY} - {None}
     assert leaving == set(states.DELIVERY_STATES) - {"acknowledged"}

@@ -1,4 +1,4 @@
-"""What reaches a terminal: never a key, never a command, always the words."""
+"""Sanitising and framing of wake text, so that a terminal never reads it as keys or a command."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ anything = st.text(st.characters(exclude_categories=[])) | st.binary().map(lambd
 
 
 @given(anything)
-def test_nothing_that_a_terminal_reads_as_a_key(text: str) -> None:
-    """Whatever a body holds, no control, C1, DEL or direction character but LF is left, and it is UTF-8."""
+def test_control_characters_are_removed(text: str) -> None:
+    """Sanitised text is valid UTF-8 and has no control or bidirectional characters except LF."""
     shown = sanitise(text)
     assert not KEYS.search(shown)
     shown.encode()
 
 
 @given(anything, anything)
-def test_a_frame_is_no_command(sender: str, body: str) -> None:
-    """A framed wake begins with `[` and ends with `]`, on one line too, whatever it holds."""
+def test_frame_is_always_bracketed(sender: str, body: str) -> None:
+    """A framed wake starts with `[` and ends with `]`, including in its one-line form."""
     text = frame(ID, sender, body)
     for form in (text, one_line(text)):
         assert form.startswith(head(ID))
@@ -35,13 +35,14 @@ def test_a_frame_is_no_command(sender: str, body: str) -> None:
 
 @given(st.text(st.characters(categories=["L", "N", "P", "S"]), min_size=1))
 def test_printable_text_stays(text: str) -> None:
-    """Letters, digits, punctuation and symbols arrive as they were sent."""
+    """Letters, digits, punctuation and symbols are unchanged."""
     assert sanitise(text) == text
 
 
-def test_what_becomes_of_the_rest() -> None:
-    """Line ends become LF, tabs blanks, control characters pictures, hidden ones their code; outer lines
-    go.
+def test_special_characters_are_replaced() -> None:
+    """Line endings become LF, tabs become spaces, and control characters become visible.
+
+    Leading and trailing blank lines are removed.
     """
     assert sanitise("\r\na\rb\u2028c\td \n\n") == "a\nb\nc    d"
     assert sanitise("\x1b[201~\x03\x00\x7f") == "\u241b[201~\u2403\u2400\u2421"
@@ -49,7 +50,7 @@ def test_what_becomes_of_the_rest() -> None:
     assert sanitise("e\u0301 \U0001f469\u200d\U0001f4bb") == "e\u0301 \U0001f469\u200d\U0001f4bb"
 
 
-def test_mentions() -> None:
-    """A hook finds each wake that a prompt quotes, once, and nothing that only looks like one."""
+def test_mentioned_finds_quoted_wakes() -> None:
+    """Each wake quoted in a prompt is found once, and malformed ids are ignored."""
     text = f"{frame(ID, 'a', 'x')} [Tessera wake m_12] {head('m_ffffffffffffffff')}"
     assert mentioned(text) == [ID, "m_ffffffffffffffff"]

@@ -1,6 +1,4 @@
-"""Delivery into real panes of a private tmux server: the right text submitted once, or nothing typed and
-a reason kept.
-"""
+"""Delivery to real tmux panes: a wake is either submitted once or deferred with a reason."""
 
 from __future__ import annotations
 
@@ -18,27 +16,27 @@ LONG = os.environ.get("TESSERA_LONG") == "1"
 
 
 def attach(daemon: Daemon, tmux: Tmux, pane: str, *options: str) -> str:
-    """Register a pane; the endpoint's id."""
+    """Register a pane and return the endpoint id."""
     words = ("attach", "--repo", "api", "--pane", pane, "--tmux-socket", tmux.socket, "--name", pane)
     return daemon.run(*words, *options).stdout.strip()
 
 
 def until_deferred(daemon: Daemon, message_id: str, reason: str) -> dict[str, Any]:
-    """The receipt once it says that its endpoint is not ready for this reason."""
+    """Wait until the message is deferred for `reason`, and return it."""
 
-    def look() -> Any:
+    def poll() -> Any:
         message = daemon.message(message_id)
         return message if message["deferred_reason"] == reason else None
 
-    return until(look, f"{message_id} to wait because of {reason}")
+    return until(poll, f"{message_id} to wait because of {reason}")
 
 
 def body_of(text: str) -> str:
-    """The body of a framed wake."""
+    """Return the body of a framed wake."""
     return text.split("\n", 1)[1].rsplit("\n", 1)[0]
 
 
-HARD = [
+TRICKY_BODIES = [
     "x", "x\n", "x\r\n", "a\nb", "a\n\n", "C-m", "Up Up Enter", "Tab", "-l", "-R --", ";", "a;",
     "!echo hi", "@README",
     "/quit", "#", "$HOME `id` \\", "#{pane_id}", "\u00e9\u4f60\u597d \U0001f469\u200d\U0001f4bb e\u0301",
@@ -47,23 +45,21 @@ HARD = [
 ]  # fmt: skip
 
 
-def test_hard_bodies(daemon: Daemon, tmux: Tmux) -> None:
-    """Bodies that look like keys, options, commands or escapes arrive as text, whole, in one submit each,
-    and no key but the Enter reaches the application.
-    """
+def test_tricky_bodies_arrive_as_text(daemon: Daemon, tmux: Tmux) -> None:
+    """Bodies that look like keys, options, commands or escapes arrive as text, in one submit each."""
     daemon.start()
     pane, log = tmux.composer()
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
-    for number, body in enumerate(HARD):
+    for number, body in enumerate(TRICKY_BODIES):
         sent = daemon.send(f"k{number}", body)
         daemon.until_state(sent["message_id"], "injected")
-    assert [body_of(text) for text in log.submitted()] == [sanitise(body) for body in HARD]
+    assert [body_of(text) for text in log.submitted()] == [sanitise(body) for body in TRICKY_BODIES]
     assert not log.events("key")
     assert not log.events("escape")
 
 
 def test_hidden_cursor_and_suggestion(daemon: Daemon, tmux: Tmux) -> None:
-    """A composer that draws its own cursor and shows a faint suggestion counts as empty."""
+    """An input box that draws its own cursor and shows a dim suggestion counts as empty."""
     daemon.start()
     pane, log = tmux.composer("--hidden-cursor")
     attach(daemon, tmux, pane, "--harness", "claude", "--ack-mode", "injected")
@@ -71,10 +67,8 @@ def test_hidden_cursor_and_suggestion(daemon: Daemon, tmux: Tmux) -> None:
     assert [body_of(text) for text in log.submitted()] == ["a\nb"]
 
 
-def test_dead_pane(daemon: Daemon, tmux: Tmux) -> None:
-    """A pane whose process has ended gets nothing, the server lives on, and the wake fails with the
-    reason.
-    """
+def test_dead_pane_ends_the_endpoint(daemon: Daemon, tmux: Tmux) -> None:
+    """The endpoint is gone with the reason `pane_dead`, and the tmux server keeps running."""
     daemon.start()
     tmux.pane("sleep", "600")
     tmux("set-option", "-g", "remain-on-exit", "on")
@@ -88,23 +82,19 @@ def test_dead_pane(daemon: Daemon, tmux: Tmux) -> None:
     assert tmux("list-sessions")
 
 
-def test_an_enter_that_the_agent_takes_for_text(daemon: Daemon, tmux: Tmux) -> None:
-    """An agent that takes an Enter within a second of a paste for a line end gets another one, within the
-    same attempt, and no second wake before that.
-    """
+def test_enter_treated_as_text_is_retried(daemon: Daemon, tmux: Tmux) -> None:
+    """If the agent treats an early Enter as a newline, Enter is resent within the same attempt."""
     daemon.start()
     pane, log = tmux.composer("--slow-paste", "1")
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected", "--attempts", "1")
     sent = [daemon.send(f"k{number}", f"body {number}")["message_id"] for number in range(2)]
     receipts = [daemon.until_state(message_id, "injected", "failed") for message_id in sent]
-    assert [(one["state"], one["total_attempts"]) for one in receipts] == [("injected", 1)] * 2
+    assert [(message["state"], message["total_attempts"]) for message in receipts] == [("injected", 1)] * 2
     assert [text[14:32] for text in log.submitted()] == sent
 
 
-def test_somebody_types_through_a_control_client(daemon: Daemon, tmux: Tmux) -> None:
-    """Keys that come through a control client, as from iTerm2, count as typing although tmux does not date
-    them.
-    """
+def test_control_client_keys_count_as_typing(daemon: Daemon, tmux: Tmux) -> None:
+    """Keys from a control client such as iTerm2 count as typing, although tmux does not timestamp them."""
     daemon.start()
     pane, log = tmux.composer()
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
@@ -112,7 +102,7 @@ def test_somebody_types_through_a_control_client(daemon: Daemon, tmux: Tmux) -> 
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as client:
         until(lambda: tmux("list-clients"), "the client")
         sent = daemon.send("k")
-        for _ in range(3):  # a letter that does not stay: only the pauses tell that somebody is there
+        for _ in range(3):  # type and erase a letter, so that no draft remains
             select.select([], [], [], 1.0)
             print(f"send-keys -t {pane} -l x", file=client.stdin, flush=True)
             select.select([], [], [], 1.0)
@@ -123,7 +113,7 @@ def test_somebody_types_through_a_control_client(daemon: Daemon, tmux: Tmux) -> 
 
 
 def test_synchronised_panes(daemon: Daemon, tmux: Tmux) -> None:
-    """With synchronised panes only the registered one gets the wake and its Enter."""
+    """With synchronised panes, only the registered pane receives the wake and its Enter."""
     daemon.start()
     pane, log = tmux.composer()
     other = Log(tmux.folder / "other")
@@ -136,14 +126,16 @@ def test_synchronised_panes(daemon: Daemon, tmux: Tmux) -> None:
     assert len(other.lines()) == 1
 
 
-def test_shell_is_refused(daemon: Daemon, tmux: Tmux) -> None:
-    """A pane whose foreground is a shell is no live endpoint, unless that was asked for."""
+def test_shell_requires_allow_shell(daemon: Daemon, tmux: Tmux) -> None:
+    """A pane running a shell is not a live endpoint unless `--allow-shell` is given."""
     daemon.start()
     pane = tmux.pane("bash", "--norc", "--noprofile")
     until(lambda: "$" in tmux.screen(pane) or "#" in tmux.screen(pane), "a prompt")
     attach(daemon, tmux, pane)
     shown = until(
-        lambda: [one for one in daemon.client.call("endpoints")["endpoints"] if not one["live"]],
+        lambda: [
+            endpoint for endpoint in daemon.client.call("endpoints")["endpoints"] if not endpoint["live"]
+        ],
         "the endpoint to be stale",
     )
     assert shown[0]["live_reason"] == "shell_in_front"
@@ -152,9 +144,7 @@ def test_shell_is_refused(daemon: Daemon, tmux: Tmux) -> None:
 
 
 def test_plain_reader_gets_one_line(daemon: Daemon, tmux: Tmux) -> None:
-    """An application that was not said to take bracketed pastes gets a wake of many lines as one line,
-    one submit, and one too long for a terminal's line is not typed at all.
-    """
+    """Without bracketed paste, a wake is typed as one line, and fails if that line is too long."""
     daemon.start()
     pane = tmux.pane("cat")
     attach(daemon, tmux, pane, "--promptless", "--ack-mode", "injected", "--attempts", "1")
@@ -168,7 +158,7 @@ def test_plain_reader_gets_one_line(daemon: Daemon, tmux: Tmux) -> None:
 
 
 def test_prompt_toolkit(daemon: Daemon, tmux: Tmux, folder: Path) -> None:
-    """A composer made with prompt_toolkit takes a wake of several lines, and one of 8 KiB, whole."""
+    """A prompt_toolkit input box receives a multi-line wake and an 8 KiB wake intact."""
     daemon.start()
     app, log = folder / "app.py", Log(folder / "ptk")
     app.write_text(f"""
@@ -191,8 +181,8 @@ with open({str(log.path)!r}, "a", buffering=1) as log:
     assert [body_of(text) for text in log.submitted()] == [body.rstrip("\n") for body in bodies]
 
 
-def test_many_into_a_slow_reader(daemon: Daemon, tmux: Tmux) -> None:
-    """Wakes into an application that reads in random pieces arrive in order, none lost, none doubled."""
+def test_slow_reader_gets_every_wake_in_order(daemon: Daemon, tmux: Tmux) -> None:
+    """An application that reads in random chunks receives each wake exactly once."""
     count = 500 if LONG else 40
     daemon.start()
     pane, log = tmux.composer("--chunks", "11")
@@ -201,4 +191,4 @@ def test_many_into_a_slow_reader(daemon: Daemon, tmux: Tmux) -> None:
     until(
         lambda: daemon.client.call("stats")["by_state"] == {"injected": count}, "all to arrive", 6.0 * count
     )
-    assert [text[14:32] for text in log.submitted()] == [one["message_id"] for one in sent]
+    assert [text[14:32] for text in log.submitted()] == [message["message_id"] for message in sent]

@@ -9,7 +9,7 @@ from tests.support.refusals import refused
 VERBS = ("claim_next", "claim_task", "recover_claims")
 
 
-def test_a_claim_names_its_attempt(harness: StoreHarness) -> None:
+def test_claim_needs_an_idempotency_key(harness: StoreHarness) -> None:
     """A claim needs a valid idempotency key."""
     furnish(harness.store)
     task_id = put(harness.store)
@@ -18,14 +18,14 @@ def test_a_claim_names_its_attempt(harness: StoreHarness) -> None:
         refused(harness, "invalid_request", harness.store.claim_task, task_id, "agt_ann", key)
 
 
-def test_a_task_outside_every_workspace(harness: StoreHarness) -> None:
+def test_task_outside_a_workspace_cannot_be_claimed(harness: StoreHarness) -> None:
     """A task outside a workspace, or one that does not exist, cannot be claimed."""
     furnish(harness.store)
     for task_id in (harness.enqueue("q"), "none"):
         refused(harness, "not_found", harness.store.claim_task, task_id, "agt_ann", "once")
 
 
-def test_an_agents_key(harness: StoreHarness) -> None:
+def test_agent_key_needs_a_workspace_and_no_other_scope(harness: StoreHarness) -> None:
     """The `agent:runtime` scope needs an existing workspace and excludes other scopes."""
     furnish(harness.store)
     issue = harness.store.issue_key

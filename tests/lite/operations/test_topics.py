@@ -26,7 +26,7 @@ def test_rows_of_a_topic(harness: StoreHarness) -> None:
     assert store.topic_messages(ROLE, after=3).next == 3
 
 
-def test_whose_topic(harness: StoreHarness) -> None:
+def test_foreign_role_looks_missing(harness: StoreHarness) -> None:
     """A workspace's key cannot distinguish another workspace's role from a missing one.
 
     An admin must name the workspace if the role id is ambiguous.
@@ -52,7 +52,7 @@ def test_whose_topic(harness: StoreHarness) -> None:
     refused(harness, "invalid_request", admin.topic_messages, ROLE, "ws_a", limit=1_001)
 
 
-def test_the_secret_is_the_owners(harness: StoreHarness) -> None:
+def test_only_the_owner_reads_the_secret(harness: StoreHarness) -> None:
     """Only the store's owner can read a workspace's secret, which reproduces the log's commitments."""
     store = harness.store
     furnish(store)

@@ -17,7 +17,7 @@ VERBS = (
 TASK = dict(workspace_id="ws_a", queue_id="drafts", title="T", brief="B", required_role_id=ROLE)
 
 
-def test_a_workspace_is_what_was_defined(harness: StoreHarness) -> None:
+def test_workspace_shows_its_latest_definitions(harness: StoreHarness) -> None:
     """A workspace shows its roles, queues and agents as they were defined last."""
     store = harness.store
     furnish(store)
@@ -32,10 +32,10 @@ def test_a_workspace_is_what_was_defined(harness: StoreHarness) -> None:
     ann, bob = view.agents
     assert (ann.role_ids, ann.capabilities, ann.active) == ([ROLE], ["a", "b"], False)
     assert bob.active
-    assert [one.workspace_id for one in store.workspaces()] == ["ws_a"]
+    assert [workspace.workspace_id for workspace in store.workspaces()] == ["ws_a"]
 
 
-def test_defining_again_keeps_what_proofs_rest_on(harness: StoreHarness) -> None:
+def test_redefining_keeps_the_secret_and_topics(harness: StoreHarness) -> None:
     """Renaming does not change a workspace's secret or a role's topic."""
     furnish(harness.store)
     before = harness.store.workspace("ws_a").roles[0].topic_id
@@ -55,7 +55,7 @@ def test_a_topic_belongs_to_one_role(harness: StoreHarness) -> None:
     refused(harness, "not_found", harness.store.define_role, "ws_none", ROLE, "W")
 
 
-def test_what_is_left_out_stays(harness: StoreHarness) -> None:
+def test_redefining_keeps_omitted_fields(harness: StoreHarness) -> None:
     """Defining a role or an agent again changes what is given, and nothing else; a lease of None is the
     queue's.
     """
@@ -72,25 +72,23 @@ def test_what_is_left_out_stays(harness: StoreHarness) -> None:
     assert (new.role_ids, new.capabilities, new.active) == ([], [], True)
 
 
-def test_a_topic_lies_in_the_log_that_claims_go_to(
-    harness: StoreHarness, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_topic_must_be_in_the_configured_log(harness: StoreHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     """A new role needs a topic on a network and must not have one locally. Existing roles can be renamed."""
     furnish(harness.store)
-    told = refused(
+    error = refused(
         harness, "invalid_request", harness.store.define_role, "ws_a", "role_b", "B", topic_id="0.0.7"
     )
-    assert "TESSERA_LITE_LOG=hedera" in told.detail
+    assert "TESSERA_LITE_LOG=hedera" in error.detail
     monkeypatch.setenv("TESSERA_LITE_LOG", "hedera")
-    told = refused(harness, "invalid_request", harness.store.define_role, "ws_a", "role_b", "B")
-    assert "tessera lite topic" in told.detail
+    error = refused(harness, "invalid_request", harness.store.define_role, "ws_a", "role_b", "B")
+    assert "tessera lite topic" in error.detail
     assert harness.store.define_role("ws_a", "role_b", "B", topic_id="0.0.7").topic_id == "0.0.7"
     assert harness.store.define_role("ws_a", ROLE, "Author").name == "Author"
     monkeypatch.delenv("TESSERA_LITE_LOG")
     assert harness.store.define_role("ws_a", "role_b", "C").name == "C"
 
 
-def test_a_queue_is_given_once_and_empty(harness: StoreHarness) -> None:
+def test_only_an_unused_queue_can_be_assigned(harness: StoreHarness) -> None:
     """A queue that had a task or belongs to another workspace cannot be assigned. Reassigning is a no-op."""
     furnish(harness.store)
     furnish(harness.store, "ws_b", "letters")
@@ -113,7 +111,7 @@ def test_an_agent_has_roles_that_exist(harness: StoreHarness) -> None:
     refused(harness, "invalid_request", harness.store.define_agent, "ws_a", "ann")
 
 
-def test_a_task_needs_what_it_names(harness: StoreHarness) -> None:
+def test_task_references_must_be_in_its_workspace(harness: StoreHarness) -> None:
     """A task's queue, role and dependencies must all be in its workspace."""
     store = harness.store
     furnish(store)
@@ -153,7 +151,7 @@ def test_definitions_are_for_admin_keys(harness: StoreHarness) -> None:
         refused(harness, "scope_denied", key.recover_claims)
 
 
-def test_looks_show_a_key_its_own_workspace(harness: StoreHarness) -> None:
+def test_queries_show_only_the_callers_workspace(harness: StoreHarness) -> None:
     """Another workspace looks like one that does not exist, and its claims are not listed."""
     store = harness.store
     for name, queue in (("ws_a", "drafts"), ("ws_b", "letters")):
@@ -161,13 +159,13 @@ def test_looks_show_a_key_its_own_workspace(harness: StoreHarness) -> None:
         put(store, name, queue)
         store.claim_next(queue, "agt_ann", "once")
     key = harness.key(scopes=["agent:runtime"], workspace_id="ws_a")
-    said: list[Any] = []
+    errors: list[Any] = []
     for name in ("ws_b", "ws_z"):
-        said += [refused(harness, "not_found", key.workspace, name).detail.replace(name, "it")]
-        said += [refused(harness, "not_found", key.claims, name).detail.replace(name, "it")]
-    assert len(set(said)) == 1
-    assert [one.workspace_id for one in key.workspaces()] == ["ws_a"]
-    assert {one.workspace_id for one in key.claims().claims} == {"ws_a"}
+        errors += [refused(harness, "not_found", key.workspace, name).detail.replace(name, "it")]
+        errors += [refused(harness, "not_found", key.claims, name).detail.replace(name, "it")]
+    assert len(set(errors)) == 1
+    assert [workspace.workspace_id for workspace in key.workspaces()] == ["ws_a"]
+    assert {claim.workspace_id for claim in key.claims().claims} == {"ws_a"}
     assert len(store.claims().claims) == 2
     plain = harness.key()
     assert (plain.workspaces(), plain.claims().claims) == ([], [])
@@ -191,7 +189,7 @@ def test_claims_page(harness: StoreHarness) -> None:
     assert store.claims(state="missed").claims == store.claims(topic_id="0.0.1").claims == []
 
 
-def test_names_have_their_forms(harness: StoreHarness) -> None:
+def test_malformed_ids_are_rejected(harness: StoreHarness) -> None:
     """An id with a missing prefix or invalid characters is rejected."""
     for name in ("a", "ws_", "ws_a b", "ws_a\n", "WS_a", "ws_" + "a" * 65):
         refused(harness, "invalid_request", harness.store.define_workspace, name, "A")
