@@ -29,7 +29,7 @@ def channel(name: str, url: str) -> str:
 def written(directory: Path, text: str, **receivers: Receiver) -> str:
     """Write a rules file with a channel for each receiver, followed by `text`. Return its path."""
     file = directory / "alerts.toml"
-    file.write_text("".join(channel(name, one.url) for name, one in receivers.items()) + text)
+    file.write_text("".join(channel(name, item.url) for name, item in receivers.items()) + text)
     return str(file)
 
 
@@ -43,4 +43,4 @@ def poll_once(store: Tessera, runtime: Runtime) -> list[AlertRow]:
     found: PollResult = engine.read(detect, EVERYTHING, DetectorState(), False)
     sent = engine.submit(stored_alerts.begin_delivery, me, "desk", found.due["desk"], found.messages).result()
     engine.submit(node_role.leave_role, me).result()
-    return [one.alert for one in sent]
+    return [delivery.alert for delivery in sent]

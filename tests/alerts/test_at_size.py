@@ -103,13 +103,13 @@ def test_alerts_open_and_close_together(store: Tessera, request: pytest.FixtureR
         parked = park_with(store, ["which one?"] * min(count, 300 if is_local else 9))
         total = len(dead) + len(parked)
 
-        assert [one.is_closing for one in sender.deliver()] == [False] * total
-        assert [len(one.sent) for one in store.alerts(limit=1_000).alerts] == [1] * min(total, 1_000)
+        assert [delivery.is_closing for delivery in sender.deliver()] == [False] * total
+        assert [len(alert.sent) for alert in store.alerts(limit=1_000).alerts] == [1] * min(total, 1_000)
         dead += fail_with(store, errors[:9])
         assert sender.deliver() == []
-        assert [one.tasks for one in store.alerts(limit=1_000).alerts].count(2) == min(count, 9)
+        assert [alert.tasks for alert in store.alerts(limit=1_000).alerts].count(2) == min(count, 9)
 
         store.dismiss_tasks(dead)
         store.cancel_tasks(parked, "not needed")
-        assert [one.is_closing for one in sender.deliver()] == [True] * total
+        assert [delivery.is_closing for delivery in sender.deliver()] == [True] * total
         assert (sender.deliver(), store.alerts().alerts) == ([], [])

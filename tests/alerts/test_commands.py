@@ -18,7 +18,7 @@ from tests.alerts.receiver import Receiver
 from tests.alerts.rules import poll_once, written
 
 
-def test_a_service_without_rules_loads_nothing_for_them() -> None:
+def test_the_service_does_not_import_the_notifier() -> None:
     """Importing the service does not import the notifier or Apprise."""
     code = (
         "import sys, tessera.app, tessera.service.lifecycle\n"
@@ -34,25 +34,25 @@ def run(*words: str, code: int = 0, **env: str) -> Result:
     return result
 
 
-@pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")  # by Apprise, on Python 3.11
+@pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")  # raised by Apprise on 3.11
 def test_a_test_message_reaches_each_channel(tmp_path: Path, receiver: Receiver, monkeypatch: Any) -> None:
     """A test message reaches webhooks and Apprise channels.
 
     A failed delivery is reported with its reason and fails the command. URLs and secrets are never printed.
     """
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
-    away, broken = Receiver(), Receiver(status=500)
-    away.close()
+    unreachable, broken = Receiver(), Receiver(status=500)
+    unreachable.close()
     people = f'[channels.people]\napprise = "form://127.0.0.1:{receiver.port}/people"\n'
     rule = '[[rules]]\nwhen = "dead"\ntell = ["people"]\n'
-    file = written(tmp_path, people + rule, desk=receiver, away=away, broken=broken)
+    file = written(tmp_path, people + rule, desk=receiver, away=unreachable, broken=broken)
 
     arrived = json.loads(run("test", "desk", "people", "--json", TESSERA_ALERTS=file).stdout)
     shown = run("test", "--alerts", file, code=1)
     rules = run("rules", "--alerts", file)
     broken.close()
 
-    assert [(one["channel"], one["arrived"]) for one in arrived["trials"]] == [
+    assert [(trial["channel"], trial["arrived"]) for trial in arrived["trials"]] == [
         ("desk", True),
         ("people", True),
     ]

@@ -18,8 +18,8 @@ def parked(service: Running, task_id: str, reason: str = "which one?") -> float:
     """Park a new task with a question, and return the current time."""
     service.enqueue("q", task_id=task_id)
     token = service.claim("q").json["fencing_token"]
-    asked = {"task_id": task_id, "fencing_token": token, "reason": reason}
-    assert service.post("/v1/tasks/park", asked).status == 200
+    body = {"task_id": task_id, "fencing_token": token, "reason": reason}
+    assert service.post("/v1/tasks/park", body).status == 200
     return time.monotonic()
 
 
@@ -102,13 +102,13 @@ def test_a_question_arrives_within_two_seconds(tmp_path: Path, receiver: Receive
     moved = Receiver(status=302)
     moved.headers["location"] = receiver.url
     rules = f'[channels.people]\napprise = "form://127.0.0.1:{slow.port}/people?rto=30"\n{QUESTIONS}'
-    everybody = '["people", "slow", "broken", "moved", "desk"]'
-    rules = rules.replace('["desk"]', everybody).replace('"1s"', '"1h"')
+    all_channels = '["people", "slow", "broken", "moved", "desk"]'
+    rules = rules.replace('["desk"]', all_channels).replace('"1s"', '"1h"')
     file = written(tmp_path, rules, slow=slow, broken=broken, moved=moved, desk=receiver)
     with serving(tmp_path, "--alerts", file) as service:
         service.queue("q")
-        for task_id, ask in (("a", parked), ("b", asked)):
-            at = ask(service, task_id)
+        for task_id, create in (("a", parked), ("b", asked)):
+            at = create(service, task_id)
             got = receiver.wait(lambda message, task_id=task_id: task_id in message.data["task_ids"])
             assert got.at - at < 2
         assert """ '{"ship": true|false, "n": …}'""" in got.data["text"]
@@ -117,15 +117,15 @@ def test_a_question_arrives_within_two_seconds(tmp_path: Path, receiver: Receive
         assert "w asks: which one?" in slow.people[0]
         assert service.stop(timeout=15) == 0  # although two deliveries are still in flight
         log = service.log.read_text()
-    for one in (slow, broken, moved):
-        one.close()
+    for server in (slow, broken, moved):
+        server.close()
 
     assert len(receiver.got) == 2  # the redirect was not followed
     assert log.count("delivery to channel broken failed: the receiver returned 500") == 1
     assert "redirects are not followed" in log
 
 
-def test_tasks_that_die_of_one_cause_are_one_message(tmp_path: Path, receiver: Receiver) -> None:
+def test_dead_tasks_with_one_cause_share_an_alert(tmp_path: Path, receiver: Receiver) -> None:
     """Dead tasks with the same cause share one alert, which closes when all are requeued or dismissed.
 
     A different cause gets its own alert. Tasks that died before alerts were enabled are not reported.
@@ -135,8 +135,8 @@ def test_tasks_that_die_of_one_cause_are_one_message(tmp_path: Path, receiver: R
     def kill(service: Running, queues: list[str], errors: dict[str, str]) -> None:
         """Dead-letter one task with each error, in a single batch."""
         submits = []
-        for place, (task_id, error) in enumerate(errors.items()):
-            queue = queues[place % len(queues)]
+        for index, (task_id, error) in enumerate(errors.items()):
+            queue = queues[index % len(queues)]
             service.enqueue(queue, task_id=task_id)
             token = service.claim(queue).json["fencing_token"]
             failed = {"task_id": task_id, "fencing_token": token, "ok": False, "error": error}
@@ -187,7 +187,9 @@ def test_a_stalled_queue_opens_an_alert(tmp_path: Path, receiver: Receiver) -> N
 
     assert opened.data["queues"] == ["q"]
     assert listed["is_watched"]
-    assert [(one["alert_id"], one["sent"][0]["channel"]) for one in listed["alerts"]] == [(second.id, "desk")]
+    assert [(alert["alert_id"], alert["sent"][0]["channel"]) for alert in listed["alerts"]] == [
+        (second.id, "desk")
+    ]
     assert len(receiver.got) == 4
 
 
@@ -199,8 +201,8 @@ def test_only_one_node_sends_alerts(tmp_path: Path, dsn: str, receiver: Receiver
         directory.mkdir()
     with (
         tessera.open(dsn) as store,
-        serving(nodes[0], "--store", dsn, "--alerts", rules) as one,
-        serving(nodes[1], "--store", dsn, "--alerts", rules) as two,
+        serving(nodes[0], "--store", dsn, "--alerts", rules) as first_node,
+        serving(nodes[1], "--store", dsn, "--alerts", rules) as second_node,
     ):
         store.define_queue("q")
 
@@ -211,13 +213,17 @@ def test_only_one_node_sends_alerts(tmp_path: Path, dsn: str, receiver: Receiver
             store.park(task_id, lease.fencing_token, "which one?")
             return time.monotonic()
 
-        asked = ask("a")
-        assert receiver.wait(lambda message: True).at - asked < 2
-        senders = [node for node in (one, two) if "this node is sending alerts" in node.log.read_text()]
+        asked_at = ask("a")
+        assert receiver.wait(lambda message: True).at - asked_at < 2
+        senders = [
+            node
+            for node in (first_node, second_node)
+            if "this node is sending alerts" in node.log.read_text()
+        ]
         assert len(senders) == 1
         senders[0].stop(signal.SIGKILL)
-        asked = ask("b")
-        assert receiver.wait(lambda message: "b" in message.data["task_ids"]).at - asked < 3
+        asked_at = ask("b")
+        assert receiver.wait(lambda message: "b" in message.data["task_ids"]).at - asked_at < 3
         store.resume("a", 1)
         assert receiver.wait(is_closing).data["task_ids"] == ["a"]
 

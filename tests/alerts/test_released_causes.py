@@ -35,4 +35,4 @@ def test_the_cause_id_of_an_open_alert_still_selects_its_tasks(
         assert sorted(found) == sorted(dead)
         store.requeue_tasks(found)
         poll_once(store, world.runtime())
-        assert [one.text.splitlines()[0] for one in store.alerts().alerts] == ["no disk"]
+        assert [alert.text.splitlines()[0] for alert in store.alerts().alerts] == ["no disk"]

@@ -62,8 +62,12 @@ def read(directory: Path, text: str) -> str:
     return str(raised.value)
 
 
-@pytest.mark.parametrize(("old", "new", "line", "expected"), MISTAKES, ids=[one[1] for one in MISTAKES])
-def test_a_wrong_line_is_named(tmp_path: Path, old: str, new: str, line: int, expected: str) -> None:
+@pytest.mark.parametrize(
+    ("old", "new", "line", "expected"), MISTAKES, ids=[mistake[1] for mistake in MISTAKES]
+)
+def test_errors_give_the_line_number_and_a_fix(
+    tmp_path: Path, old: str, new: str, line: int, expected: str
+) -> None:
     """Each error gives the line number and a fix, and contains no secret or URL."""
     message = read(tmp_path, GOOD.replace(old, new, 1))
 
@@ -72,7 +76,7 @@ def test_a_wrong_line_is_named(tmp_path: Path, old: str, new: str, line: int, ex
     assert "hidden" not in message
 
 
-def test_the_file_of_the_guide_is_good(tmp_path: Path) -> None:
+def test_the_example_in_the_guide_is_valid(tmp_path: Path) -> None:
     """The guide's example file is valid once it has a secret."""
     (block,) = re.findall(r"```toml\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
     assert "Generate one with" in read(tmp_path, block)
@@ -86,7 +90,7 @@ def test_the_file_of_the_guide_is_good(tmp_path: Path) -> None:
     ]
 
 
-def test_a_file_without_rules_or_without_a_file(tmp_path: Path) -> None:
+def test_an_empty_or_missing_file_is_rejected(tmp_path: Path) -> None:
     """A file without rules is rejected, and so is a missing file."""
     assert "no rules are defined: add a [[rules]] table" in read(tmp_path, "")
     with pytest.raises(InvalidRequest, match=r"cannot read .*: No such file"):

@@ -20,7 +20,7 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
 
 
 @pytest.fixture
-def own(tmp_path: Path) -> Iterator[Running]:
+def own_service(tmp_path: Path) -> Iterator[Running]:
     """Run a service for one test."""
     with serving(tmp_path) as running:
         yield running

@@ -24,7 +24,7 @@ class Load:
         self._service = service
         self._end = threading.Event()
         self._lock = threading.Lock()
-        self.receipts: dict[str, dict[str, Any]] = {}  # task -> what a submit of it was answered
+        self.receipts: dict[str, dict[str, Any]] = {}  # submit responses by task id
         self.unexpected: list[str] = []
         self._threads = [threading.Thread(target=self._work, args=(n,)) for n in range(clients)]
         if tasks:
@@ -51,7 +51,7 @@ class Load:
         while (done := self._service.get("/v1/counts").json["queues"][QUEUE]["done"]) < self._all():
             if done > before:
                 before, end = done, time.monotonic() + 40
-            assert time.monotonic() < end, "the work never came to its end"
+            assert time.monotonic() < end, "the work did not finish"
             time.sleep(0.05)
         self.stop()
 
@@ -68,9 +68,9 @@ class Load:
             thread.join(30)
             assert not thread.is_alive()
 
-    def remember(self, folder: Path) -> None:
+    def remember(self, directory: Path) -> None:
         """Save the receipts, merged with those from earlier runs of the service."""
-        file = folder / "receipts.json"
+        file = directory / "receipts.json"
         earlier = json.loads(file.read_text()) if file.exists() else {}
         assert not {
             task for task in earlier if task in self.receipts and earlier[task] != self.receipts[task]
@@ -83,7 +83,7 @@ class Load:
         with tessera.open(str(path)) as store:
             assert store.counts(recount=True).agree
             for task_id, receipt in self.receipts.items():
-                (result,) = [one for one in store.results(task_id) if one.ok]
+                (result,) = [result for result in store.results(task_id) if result.ok]
                 assert result.sha256 == receipt["sha256"]
                 assert result.sha256 == receipt_of(task_id, result.fencing_token, True, result.output, None)
 
@@ -93,7 +93,7 @@ class Load:
         while not self._end.is_set():
             try:
                 held = self._step(connection, worker, held)
-            except (http.client.HTTPException, OSError):  # closed before an answer: try again, or the end
+            except (http.client.HTTPException, OSError):  # closed without a response: retry unless stopping
                 connection.close()
                 if self._service.process.poll() is not None:
                     return

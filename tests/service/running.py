@@ -55,7 +55,7 @@ class Running:
     log: Path
     process: subprocess.Popen[str]
     admin: str = ""
-    seen: list[bytes] = field(default_factory=list)  # every answer's head and body
+    seen: list[bytes] = field(default_factory=list)  # the headers and body of every response
 
     def call(
         self,
@@ -90,26 +90,26 @@ class Running:
             body = json.dumps(body).encode()
             sent["content-type"] = "application/json"
         connection.request(method, path, body, {**sent, **(headers or {})})
-        answer = connection.getresponse()
+        response = connection.getresponse()
         reply = Reply(
-            answer.status, {name.lower(): value for name, value in answer.getheaders()}, answer.read()
+            response.status, {name.lower(): value for name, value in response.getheaders()}, response.read()
         )
         self.seen.append(repr(sorted(reply.headers.items())).encode() + reply.body)
         return reply
 
-    def post(self, path: str, body: Any = None, **more: Any) -> Reply:
+    def post(self, path: str, body: Any = None, **extra: Any) -> Reply:
         """Send a POST request."""
-        return self.call("POST", path, body, **more)
+        return self.call("POST", path, body, **extra)
 
-    def get(self, path: str, **more: Any) -> Reply:
+    def get(self, path: str, **extra: Any) -> Reply:
         """Send a GET request."""
-        return self.call("GET", path, **more)
+        return self.call("GET", path, **extra)
 
     def raw(self, data: bytes = b"", timeout: float = 30) -> socket.socket:
         """Open a socket, send the given bytes, and return it."""
-        bare = socket.create_connection((HOST, self.port), timeout=timeout)
-        bare.sendall(data)
-        return bare
+        sock = socket.create_connection((HOST, self.port), timeout=timeout)
+        sock.sendall(data)
+        return sock
 
     def key(self, **grant: Any) -> str:
         """Issue an API key with the given grant."""
@@ -146,18 +146,20 @@ class Running:
         return self.process.wait(timeout)
 
 
-def reply_on(bare: socket.socket | Answers) -> Reply:
+def read_reply(sock: socket.socket | ResponseReader) -> Reply:
     """Read the next response from a socket."""
-    answer = http.client.HTTPResponse(bare)
-    answer.begin()
-    return Reply(answer.status, {name.lower(): value for name, value in answer.getheaders()}, answer.read())
+    response = http.client.HTTPResponse(sock)
+    response.begin()
+    return Reply(
+        response.status, {name.lower(): value for name, value in response.getheaders()}, response.read()
+    )
 
 
-class Answers:
+class ResponseReader:
     """A reader of consecutive responses from one socket, including pipelined ones."""
 
-    def __init__(self, bare: socket.socket) -> None:
-        self._file = _Kept(socket.SocketIO(bare, "r"))
+    def __init__(self, sock: socket.socket) -> None:
+        self._file = _UnclosableReader(socket.SocketIO(sock, "r"))
 
     def makefile(self, _mode: str) -> io.BufferedReader:
         """Return the shared buffer, for `http.client` to read one response from."""
@@ -165,7 +167,7 @@ class Answers:
 
     def next(self) -> Reply:
         """Read the next response."""
-        return reply_on(self)
+        return read_reply(self)
 
     def statuses(self, number: int) -> list[int]:
         """Read the next responses and return their statuses."""
@@ -176,17 +178,17 @@ class Answers:
         return self._file.read(1) == b""
 
 
-class _Kept(io.BufferedReader):
+class _UnclosableReader(io.BufferedReader):
     def close(self) -> None:
         """Do nothing, so that the buffer stays open for the next response."""
 
 
 @contextmanager
 def serving(
-    folder: Path, *options: str, port: int = 0, program: Sequence[str] = SERVE, **env: str
+    directory: Path, *options: str, port: int = 0, program: Sequence[str] = SERVE, **env: str
 ) -> Iterator[Running]:
     """Serve the store in a directory, and kill the service if the test has not stopped it."""
-    store, log = folder / "store.db", folder / "log"
+    store, log = directory / "store.db", directory / "log"
     with tessera.open(str(store)) as opened:
         admin = opened.issue_key(
             name="admin", scopes=["admin", "store"], effect_classes=["read", "write-internal", "write-repo"]
@@ -214,9 +216,9 @@ def serving(
 class Aside(threading.Thread):
     """A function run in a background thread."""
 
-    def __init__(self, act: Any, *args: Any, **named: Any) -> None:
+    def __init__(self, function: Any, *args: Any, **kwargs: Any) -> None:
         super().__init__(daemon=True)
-        self._act = lambda: act(*args, **named)
+        self._act = lambda: function(*args, **kwargs)
         self._outcome: Any = None
         self.start()
 
@@ -230,7 +232,7 @@ class Aside(threading.Thread):
     def result(self, timeout: float = 40) -> Any:
         """Wait for the function and return its result."""
         self.join(timeout)
-        assert not self.is_alive(), "it never ended"
+        assert not self.is_alive(), "the background call did not finish"
         if isinstance(self._outcome, Exception):
             raise self._outcome
         return self._outcome

@@ -11,7 +11,7 @@ import pytest
 
 from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.service.request_parsing import Headers
-from tests.service.running import Aside, Running, reply_on
+from tests.service.running import Aside, Running, read_reply
 
 DATA = random.Random(5).randbytes(3 << 20)  # in three chunks
 SHA256 = hashlib.sha256(DATA).hexdigest()
@@ -29,7 +29,7 @@ def stored(service: Running) -> None:
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_bytes_come_back_inert(service: Running, path: str) -> None:
+def test_downloads_have_an_etag_and_security_headers(service: Running, path: str) -> None:
     """A download has the content, its hash as ETag, and headers that stop browsers running it. So does
     HEAD.
     """
@@ -48,15 +48,17 @@ def test_bytes_come_back_inert(service: Running, path: str) -> None:
 
 
 @pytest.mark.parametrize("path", PATHS)
-@pytest.mark.parametrize(("asked", "first", "last"), [
+@pytest.mark.parametrize(("header", "first", "last"), [
     ("bytes=0-0", 0, 0), ("bytes=0-99", 0, 99), ("bytes=1048570-1048580", 1_048_570, 1_048_580),
     ("bytes=3145000-", 3_145_000, len(DATA) - 1), ("bytes=-7", len(DATA) - 7, len(DATA) - 1),
     ("bytes=0-", 0, len(DATA) - 1), ("bytes=5-99999999999999999999", 5, len(DATA) - 1),
     ("BYTES=1-2", 1, 2),
 ])  # fmt: skip
-def test_a_range_is_a_part(service: Running, path: str, asked: str, first: int, last: int) -> None:
+def test_a_range_returns_partial_content(
+    service: Running, path: str, header: str, first: int, last: int
+) -> None:
     """A single range gives 206 with `Content-Range`."""
-    reply = service.get(path, headers={"range": asked})
+    reply = service.get(path, headers={"range": header})
 
     assert reply.status == 206
     assert reply.body == DATA[first : last + 1]
@@ -65,26 +67,26 @@ def test_a_range_is_a_part(service: Running, path: str, asked: str, first: int, 
 
 
 @pytest.mark.parametrize("path", PATHS)
-@pytest.mark.parametrize("asked", ["bytes=1-2,4-5", "bytes=a-b", "bytes=2-1", "items=0-1", "bytes=", "0-1"])
-def test_a_malformed_range_is_ignored(service: Running, path: str, asked: str) -> None:
+@pytest.mark.parametrize("header", ["bytes=1-2,4-5", "bytes=a-b", "bytes=2-1", "items=0-1", "bytes=", "0-1"])
+def test_a_malformed_range_is_ignored(service: Running, path: str, header: str) -> None:
     """A malformed range or several ranges return the full content."""
-    reply = service.get(path, headers={"range": asked})
+    reply = service.get(path, headers={"range": header})
 
     assert (reply.status, reply.body == DATA) == (200, True)
     assert "content-range" not in reply.headers
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_a_range_beyond_the_end(service: Running, path: str) -> None:
+def test_a_range_beyond_the_end_gives_416(service: Running, path: str) -> None:
     """A range that starts at or after the end gives 416 with the total size."""
-    for asked in (f"bytes={len(DATA)}-", "bytes=99999999999999999999-", "bytes=-0"):
-        reply = service.get(path, headers={"range": asked})
+    for header in (f"bytes={len(DATA)}-", "bytes=99999999999999999999-", "bytes=-0"):
+        reply = service.get(path, headers={"range": header})
         assert (reply.status, reply.code) == (416, "range_not_satisfiable")
         assert reply.headers["content-range"] == f"bytes */{len(DATA)}"
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_who_has_the_bytes_gets_none(service: Running, path: str) -> None:
+def test_a_matching_if_none_match_gives_304(service: Running, path: str) -> None:
     """`If-None-Match` gives 304 for a strong, weak or wildcard match, and the content otherwise."""
     for tags in (ETAG, f'"x", {ETAG}', f"W/{ETAG}", "*"):
         reply = service.get(path, headers={"if-none-match": tags, "range": "bytes=0-1"})
@@ -92,11 +94,11 @@ def test_who_has_the_bytes_gets_none(service: Running, path: str) -> None:
     assert service.get(path, headers={"if-none-match": '"other"'}).status == 200
 
 
-def test_if_range_is_for_the_same_bytes(service: Running) -> None:
+def test_if_range_requires_a_matching_etag(service: Running) -> None:
     """`If-Range` returns the range if the tag matches, and the full content otherwise."""
-    asked = {"range": "bytes=0-1"}
-    assert service.get(PATHS[1], headers={**asked, "if-range": ETAG}).status == 206
-    assert service.get(PATHS[1], headers={**asked, "if-range": '"older"'}).status == 200
+    header = {"range": "bytes=0-1"}
+    assert service.get(PATHS[1], headers={**header, "if-range": ETAG}).status == 206
+    assert service.get(PATHS[1], headers={**header, "if-range": '"older"'}).status == 200
 
 
 def test_versions_are_compared_and_kept(service: Running) -> None:
@@ -111,14 +113,14 @@ def test_versions_are_compared_and_kept(service: Running) -> None:
     assert service.get(f"{path}?version=1").headers["x-version"] == "1"
     assert service.get(f"{path}?meta=true").json["size"] == 3
     assert service.get(f"{path}?meta=false").body == b"two"
-    assert [one["version"] for one in service.get(f"{path}?history=true").json["versions"]] == [1, 2]
+    assert [version["version"] for version in service.get(f"{path}?history=true").json["versions"]] == [1, 2]
     assert service.get(f"{path}?history=true&meta=true").code == "invalid_request"
     assert service.get(f"{path}?meta=perhaps").code == "invalid_request"
     assert service.get(f"{path}?range=bytes=0-1").code == "invalid_request"
     assert service.get(f"{path}?version=3").code == "not_found"
 
 
-def test_nothing_is_a_blob_too(service: Running) -> None:
+def test_an_empty_blob_can_be_stored(service: Running) -> None:
     """Empty content can be stored and read."""
     sha256 = service.post("/v1/blobs", b"").json["sha256"]
     reply = service.get(f"/v1/blobs/{sha256}")
@@ -127,33 +129,33 @@ def test_nothing_is_a_blob_too(service: Running) -> None:
 
 
 def _head(service: Running, *lines: str) -> bytes:
-    named = ["POST /v1/blobs HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *lines, "", ""]
-    return "\r\n".join(named).encode()
+    head = ["POST /v1/blobs HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *lines, "", ""]
+    return "\r\n".join(head).encode()
 
 
 def test_the_limit_is_exact(service: Running) -> None:
     """16 MiB can be stored. One byte more is rejected in constant memory, with a length or chunked."""
     assert service.post("/v1/blobs", bytes(BLOB_BYTES_MAX)).json["size"] == BLOB_BYTES_MAX
     before = service.memory_bytes()
-    with service.raw(_head(service, f"content-length: {BLOB_BYTES_MAX + 1}")) as bare:
-        assert reply_on(bare).code == "invalid_request"
-    with service.raw(_head(service, "transfer-encoding: chunked")) as bare:
-        sending = Aside(_send, bare, (b"100000\r\n" + bytes(1 << 20) + b"\r\n") * 17 + b"0\r\n\r\n")
-        assert reply_on(bare).code == "invalid_request"
+    with service.raw(_head(service, f"content-length: {BLOB_BYTES_MAX + 1}")) as sock:
+        assert read_reply(sock).code == "invalid_request"
+    with service.raw(_head(service, "transfer-encoding: chunked")) as sock:
+        sending = Aside(_send, sock, (b"100000\r\n" + bytes(1 << 20) + b"\r\n") * 17 + b"0\r\n\r\n")
+        assert read_reply(sock).code == "invalid_request"
         sending.result()
     compressed = service.post("/v1/blobs", b"x", headers={"content-encoding": "gzip"})
     assert (compressed.status, compressed.code) == (415, "invalid_request")
     assert service.memory_bytes() - before < 100 << 20
 
 
-def _send(bare: object, body: bytes) -> None:
+def _send(sock: object, body: bytes) -> None:
     try:
-        bare.sendall(body)
+        sock.sendall(body)
     except OSError:
-        return  # it was refused in the middle
+        return  # the server rejected the request mid-upload
 
 
-def test_an_upload_torn_off_leaves_no_blob(service: Running) -> None:
+def test_an_interrupted_upload_stores_nothing(service: Running) -> None:
     """An interrupted upload stores nothing readable."""
     torn = os.urandom(2 << 20)
     for size in (10, 1 << 20, len(torn) - 1):
@@ -163,38 +165,38 @@ def test_an_upload_torn_off_leaves_no_blob(service: Running) -> None:
         assert service.get(f"/v1/blobs/{hashlib.sha256(part).hexdigest()}").code == "not_found"
 
 
-def test_damaged_bytes_are_not_given_out(own: Running) -> None:
+def test_a_corrupt_blob_is_not_served(own_service: Running) -> None:
     """A corrupted blob gives a logged 503 before any bytes are sent. Uploading it again repairs it."""
-    own.post("/v1/blobs", DATA)
-    other = sqlite3.connect(own.store)
+    own_service.post("/v1/blobs", DATA)
+    other = sqlite3.connect(own_service.store)
     with other:
         other.execute("update chunks set bytes = zeroblob(length(bytes)) where chunk = 2")
     other.close()
 
     for headers in ({}, {"range": "bytes=0-1"}):
-        reply = own.get(f"/v1/blobs/{SHA256}", headers=headers)
+        reply = own_service.get(f"/v1/blobs/{SHA256}", headers=headers)
         assert (reply.status, reply.code) == (503, "unavailable")
-    assert own.call("HEAD", f"/v1/blobs/{SHA256}").status == 503
-    assert SHA256 in own.log.read_text()
-    assert own.post("/v1/blobs", DATA).status == 201
-    assert own.get(f"/v1/blobs/{SHA256}").body == DATA
+    assert own_service.call("HEAD", f"/v1/blobs/{SHA256}").status == 503
+    assert SHA256 in own_service.log.read_text()
+    assert own_service.post("/v1/blobs", DATA).status == 201
+    assert own_service.get(f"/v1/blobs/{SHA256}").body == DATA
 
 
-def test_a_client_that_reads_slowly_holds_up_nobody(service: Running) -> None:
+def test_slow_downloads_do_not_block_other_clients(service: Running) -> None:
     """Twenty stalled downloads affect neither heartbeats nor memory."""
     before = service.memory_bytes()
-    ask = f"GET /v1/blobs/{SHA256} HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {service.admin}\r\n\r\n"
-    slow = [service.raw(ask.encode()) for _ in range(20)]
+    request = f"GET /v1/blobs/{SHA256} HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {service.admin}\r\n\r\n"
+    slow = [service.raw(request.encode()) for _ in range(20)]
     for _ in range(20):
         assert service.get("/healthz").status == 200
     assert service.memory_bytes() - before < 200 << 20
-    for bare in slow:
-        with bare:
-            assert reply_on(bare).body == DATA
+    for sock in slow:
+        with sock:
+            assert read_reply(sock).body == DATA
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_if_match_is_for_these_bytes(service: Running, path: str) -> None:
+def test_if_match_requires_a_strong_matching_etag(service: Running, path: str) -> None:
     """`If-Match` with a different or weak tag gives 412, so a resumed download cannot mix content."""
     for tags in (ETAG, f'"other", {ETAG}', "*"):
         assert service.get(path, headers={"if-match": tags, "range": "bytes=0-1"}).status == 206
@@ -203,7 +205,7 @@ def test_if_match_is_for_these_bytes(service: Running, path: str) -> None:
         assert (reply.status, reply.body) == (412, b"")
 
 
-def test_lines_of_a_list_header_are_one_list() -> None:
+def test_repeated_list_headers_are_combined() -> None:
     """Repeated `If-None-Match` headers are combined. A repeated `Range` header is ignored."""
     headers = Headers(
         [(b"if-none-match", b'"a"'), (b"if-none-match", b'"b"'), (b"range", b"x"), (b"range", b"y")]

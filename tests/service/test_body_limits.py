@@ -26,35 +26,35 @@ JSON = st.recursive(
 )
 
 
-def number_of_parts(value: Any) -> int:
+def count_containers(value: Any) -> int:
     """Count the arrays and objects in a value."""
     if isinstance(value, dict):
-        return 1 + sum(map(number_of_parts, value.values()))
-    return 1 + sum(map(number_of_parts, value)) if isinstance(value, list) else 0
+        return 1 + sum(map(count_containers, value.values()))
+    return 1 + sum(map(count_containers, value)) if isinstance(value, list) else 0
 
 
 @given(JSON, st.booleans())
 def test_the_brackets_outside_of_strings_are_counted(value: Any, ascii: bool) -> None:
     """The count is exact for any JSON, whatever its strings and keys contain."""
-    bare = body_limits._without_strings(json.dumps(value, ensure_ascii=ascii).encode())
-    assert body_limits._count_brackets(bare) == len(bare) == number_of_parts(value)
+    structure = body_limits._without_strings(json.dumps(value, ensure_ascii=ascii).encode())
+    assert body_limits._count_brackets(structure) == len(structure) == count_containers(value)
 
 
-@pytest.mark.parametrize("one", [b"[]", b"{}", b'{"a":1}', b"[", b"]["])
-def test_so_many_and_no_more(one: bytes) -> None:
+@pytest.mark.parametrize("body", [b"[]", b"{}", b'{"a":1}', b"[", b"]["])
+def test_the_container_limit_is_exact(body: bytes) -> None:
     """A body at the limit is accepted and one over it is rejected, even if it is malformed."""
-    check_container_count(b",".join([one] * PARTS_PER_BODY_MAX))
+    check_container_count(b",".join([body] * PARTS_PER_BODY_MAX))
     with pytest.raises(InvalidRequest) as raised:
-        check_container_count(b",".join([one] * (PARTS_PER_BODY_MAX + 1)))
+        check_container_count(b",".join([body] * (PARTS_PER_BODY_MAX + 1)))
     assert raised.value.detail == TOO_MANY
 
 
-def test_a_body_of_the_express_way_cannot_hold_too_many() -> None:
+def test_a_fast_path_body_cannot_exceed_the_limit() -> None:
     """Fast-path bodies are too short to exceed the limit."""
     assert FAST_PATH_BODY_BYTES_MAX <= PARTS_PER_BODY_MAX
 
 
-def test_too_many_are_refused_unread(service: Running) -> None:
+def test_the_limit_is_checked_before_parsing(service: Running) -> None:
     """The limit is checked before parsing, on operation routes and on /mcp."""
     for path, headers in (("/v1/tasks", {}), ("/v1/tasks/batch", {}), ("/mcp", ACCEPT)):
         for body in (b"[" * (PARTS_PER_BODY_MAX + 1), b'{"a": [' + b"[]," * 1_000_000):
@@ -62,7 +62,7 @@ def test_too_many_are_refused_unread(service: Running) -> None:
             assert (reply.status, reply.code, reply.json["detail"]) == (400, "invalid_request", TOO_MANY)
 
 
-def test_what_people_send_is_let_in(service: Running) -> None:
+def test_large_legitimate_bodies_are_accepted(service: Running) -> None:
     """Large but legitimate bodies are stored."""
     service.queue("parts")
     for value in (

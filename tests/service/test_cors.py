@@ -13,10 +13,10 @@ LISTED = "https://board.example"
 
 
 @pytest.fixture(scope="module")
-def listing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def cors_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     """Run a service with two allowed origins."""
-    folder: Path = tmp_path_factory.mktemp("cors")
-    with serving(folder, TESSERA_CORS_ORIGINS=f"{LISTED}, http://localhost:3000") as running:
+    directory: Path = tmp_path_factory.mktemp("cors")
+    with serving(directory, TESSERA_CORS_ORIGINS=f"{LISTED}, http://localhost:3000") as running:
         yield running
 
 
@@ -24,46 +24,46 @@ def listing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     "https://other.example", "null", f"{LISTED}.evil.example", f"{LISTED}:444", LISTED.upper(),
     "http://board.example", f"{LISTED}/", "*",
 ])  # fmt: skip
-def test_h15_other_origins_read_nothing(listing: Running, origin: str) -> None:
+def test_h15_unlisted_origins_get_no_cors_headers(cors_service: Running, origin: str) -> None:
     """H15: an origin that does not match exactly gets `Vary` but no CORS headers."""
-    reply = listing.get("/v1/queues", headers={"origin": origin})
+    reply = cors_service.get("/v1/queues", headers={"origin": origin})
 
     assert not [name for name in reply.headers if name.startswith("access-control")]
     assert reply.headers["vary"] == "Origin"
 
 
 @pytest.mark.parametrize("path", ["/v1/queues", "/v1/nothing", "/healthz", "/v1/tasks/claim"])
-def test_h15_a_listed_origin_reads_every_answer(listing: Running, path: str) -> None:
+def test_h15_a_listed_origin_can_read_every_response(cors_service: Running, path: str) -> None:
     """H15: a listed origin can read results and errors, never through `*` or with credentials."""
     for key in (None, "admin"):
-        reply = listing.get(path, key=key, headers={"origin": LISTED})
+        reply = cors_service.get(path, key=key, headers={"origin": LISTED})
         assert reply.headers["access-control-allow-origin"] == LISTED
         assert "access-control-allow-credentials" not in reply.headers
         assert reply.headers["vary"] == "Origin"
 
 
-def test_h15_preflight_of_a_submit(listing: Running, service: Running) -> None:
+def test_h15_preflight_of_a_submit(cors_service: Running, service: Running) -> None:
     """H15: a preflight needs no key, and allows the method and headers only for listed origins."""
-    asked = {
+    preflight = {
         "origin": LISTED,
         "access-control-request-method": "POST",
         "access-control-request-headers": "authorization, content-type, idempotency-key",
     }
-    reply = listing.call("OPTIONS", "/v1/tasks/submit", key=None, headers=asked)
+    reply = cors_service.call("OPTIONS", "/v1/tasks/submit", key=None, headers=preflight)
 
     assert reply.status == 204
     assert reply.headers["access-control-allow-origin"] == LISTED
     assert "POST" in reply.headers["access-control-allow-methods"]
     allowed = reply.headers["access-control-allow-headers"].split(", ")
     assert {"authorization", "content-type", "idempotency-key", "traceparent", "tracestate"} <= set(allowed)
-    without = service.call("OPTIONS", "/v1/tasks/submit", key=None, headers=asked)
+    without = service.call("OPTIONS", "/v1/tasks/submit", key=None, headers=preflight)
     assert without.status == 204
     assert not [name for name in without.headers if name.startswith(("access-control", "vary"))]
 
 
-def test_h16_an_origin_is_no_key(listing: Running) -> None:
+def test_h16_a_listed_origin_still_needs_a_key(cors_service: Running) -> None:
     """H16: a listed origin without a key is still `unauthorized`."""
-    reply = listing.post(
+    reply = cors_service.post(
         "/v1/tasks/claim", {"queue": "q", "worker": "w"}, key=None, headers={"origin": LISTED}
     )
 

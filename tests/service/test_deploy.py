@@ -20,22 +20,22 @@ from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, STOP_SECONDS_MAX
 DEPLOY = Path(__file__).parents[2] / "deploy"
 
 
-def test_what_every_node_tells_alike_is_not_added_up() -> None:
+def test_store_metrics_are_not_summed_across_nodes() -> None:
     """The dashboard and alerts take the maximum of store metrics, which every node reports."""
     board = (DEPLOY / "grafana" / "tessera.json").read_text()
-    asked = re.findall(r'"expr": "(.*)",?$', board, re.MULTILINE)
+    expressions = re.findall(r'"expr": "(.*)",?$', board, re.MULTILINE)
     rules = (DEPLOY / "prometheus" / "alerts.yml").read_text()
-    asked += re.findall(r"expr: (?:>-\n)?((?:.|\n)*?)\n +(?:for|labels):", rules)
-    alike = re.compile(r"tessera_(?:tasks|oldest_ready|late|expired|overdue|queue_paused|reaped)")
-    of_the_store = [one for one in asked if alike.search(one)]
-    assert len(of_the_store) > 15
-    for one in of_the_store:
-        found = alike.findall(one)
-        greatest = re.findall(r"max(?: by \([a-z, ]+\) )?\((?:\w+\()?tessera_", one)
-        assert len(greatest) == len(found), one
+    expressions += re.findall(r"expr: (?:>-\n)?((?:.|\n)*?)\n +(?:for|labels):", rules)
+    store_metric = re.compile(r"tessera_(?:tasks|oldest_ready|late|expired|overdue|queue_paused|reaped)")
+    store_expressions = [expression for expression in expressions if store_metric.search(expression)]
+    assert len(store_expressions) > 15
+    for item in store_expressions:
+        found = store_metric.findall(item)
+        greatest = re.findall(r"max(?: by \([a-z, ]+\) )?\((?:\w+\()?tessera_", item)
+        assert len(greatest) == len(found), item
 
 
-def test_one_service_of_the_compose_file_builds_the_image() -> None:
+def test_only_one_compose_service_builds_the_image() -> None:
     """Only one Compose service builds the image, because concurrent builds of one tag conflict."""
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     ours = [service for service in services.values() if service["image"] == "tessera"]
@@ -46,7 +46,7 @@ def test_one_service_of_the_compose_file_builds_the_image() -> None:
     ]
 
 
-def test_the_unit_of_the_service_starts_it_again(tmp_path: Path) -> None:
+def test_the_systemd_unit_restarts_the_service(tmp_path: Path) -> None:
     """The systemd unit runs the service, gives it time to stop, and restarts it without ever giving up."""
     unit = ConfigParser(interpolation=None, strict=False, delimiters="=")
     unit.read(DEPLOY / "systemd" / "tessera.service")
@@ -70,11 +70,11 @@ def test_the_unit_of_the_service_starts_it_again(tmp_path: Path) -> None:
 @pytest.fixture
 def home() -> Iterator[Path]:
     """Provide a home directory whose path is short enough for the wake service's socket."""
-    with TemporaryDirectory(prefix="h") as folder:
-        yield Path(folder)
+    with TemporaryDirectory(prefix="h") as directory:
+        yield Path(directory)
 
 
-def test_the_launchd_job_starts_the_wake_service_and_logs_why_it_cannot(home: Path) -> None:
+def test_the_launchd_job_starts_the_wake_service_and_logs_failures(home: Path) -> None:
     """The launchd job uses an absolute path, and failures appear in its log."""
     job = plistlib.loads((DEPLOY / "launchd" / "dev.tessera.wake.plist").read_bytes())
     env = {"HOME": str(home), "PATH": "/usr/bin:/bin:/usr/sbin:/sbin"}
@@ -86,10 +86,10 @@ def test_the_launchd_job_starts_the_wake_service_and_logs_why_it_cannot(home: Pa
     program.symlink_to(Path(sys.executable).with_name("tessera"))
     with subprocess.Popen(job["ProgramArguments"], env=env) as service:
         try:
-            asked = [program, "wake", "endpoints"]
+            command = [program, "wake", "endpoints"]
             until = time.monotonic() + 30
-            while subprocess.run(asked, env=env, capture_output=True, check=False).returncode:
-                assert time.monotonic() < until, "the service does not answer"
+            while subprocess.run(command, env=env, capture_output=True, check=False).returncode:
+                assert time.monotonic() < until, "the service does not respond"
                 time.sleep(0.2)
         finally:
             service.terminate()

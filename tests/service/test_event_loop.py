@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from tessera.service.lifecycle import ACCEPTS_PER_TURN, YOUNG_OBJECTS_MAX
-from tests.service.running import Running, reply_on, serving
+from tests.service.running import Running, read_reply, serving
 
 BUSY_AFTERWARDS = """
 import pathlib, sys, time
@@ -32,22 +32,22 @@ main()
 """
 
 
-def test_a_heartbeat_is_answered_where_it_arrives(tmp_path: Path) -> None:
+def test_a_heartbeat_response_is_sent_in_the_same_loop_iteration(tmp_path: Path) -> None:
     """A heartbeat's response is sent while the same loop iteration still has other work."""
-    heard = tmp_path / "heard"
-    program = [sys.executable, "-c", BUSY_AFTERWARDS, str(heard), "serve"]
+    marker = tmp_path / "heard"
+    program = [sys.executable, "-c", BUSY_AFTERWARDS, str(marker), "serve"]
     with serving(tmp_path, program=program) as service:
-        service.queue("q")  # the key is known from here on
+        service.queue("q")  # caches the key
         task_id = service.enqueue("q")
         service.claim("q")
         beat = {"task_id": task_id, "fencing_token": 1}
         assert service.post("/v1/tasks/heartbeat", beat).status == 200
-        heard.touch()
+        marker.touch()
         service.get("/healthz")
         assert "the client has it" in service.log.read_text()
 
 
-TELLS_OF_GARBAGE = """
+PRINTS_GC_THRESHOLD = """
 import atexit, gc, sys
 from tessera.cli.main import main
 
@@ -56,9 +56,9 @@ main()
 """
 
 
-def test_garbage_is_looked_for_in_small_steps(tmp_path: Path) -> None:
+def test_the_service_lowers_the_gc_threshold(tmp_path: Path) -> None:
     """The service lowers the garbage collection threshold that the CLI sets."""
-    with serving(tmp_path, program=[sys.executable, "-c", TELLS_OF_GARBAGE, "serve"]) as service:
+    with serving(tmp_path, program=[sys.executable, "-c", PRINTS_GC_THRESHOLD, "serve"]) as service:
         assert service.stop() == 0
     assert f"young objects: {YOUNG_OBJECTS_MAX}\n" in service.log.read_text()
 
@@ -90,12 +90,12 @@ main()
 """
 
 
-def test_a_crowd_is_let_in_at_once(tmp_path: Path) -> None:
+def test_simultaneous_connections_are_accepted_in_batches(tmp_path: Path) -> None:
     """Simultaneous connections are accepted several per loop iteration."""
     with serving(tmp_path, program=[sys.executable, "-c", SLOW_TURNS, "serve"]) as service:
         crowd = [service.raw() for _ in range(4 * ACCEPTS_PER_TURN)]
         crowd[-1].sendall(b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n")
-        assert reply_on(crowd[-1]).status == 200
+        assert read_reply(crowd[-1]).status == 200
         for client in crowd:
             client.close()
         turns = [int(line.split()[1]) for line in service.log.read_text().splitlines() if line[:5] == "turn "]
@@ -104,31 +104,31 @@ def test_a_crowd_is_let_in_at_once(tmp_path: Path) -> None:
     assert turns[-1] - turns[0] < len(crowd) // 4
 
 
-def test_what_is_no_http_after_a_request_harms_nobody(own: Running) -> None:
+def test_garbage_after_a_request_does_not_affect_others(own_service: Running) -> None:
     """Garbage sent while a response is pending does not affect other requests in the same commit.
 
     The sender's lease is released.
     """
-    own.queue("q")
+    own_service.queue("q")
     spec = json.dumps({"queue": "q", "kind": "k", "brief": {}}).encode()
-    ask = json.dumps({"queue": "q", "worker": "w"}).encode()
-    head = f"host: h\r\nauthorization: Bearer {own.admin}\r\ncontent-length: "
+    body = json.dumps({"queue": "q", "worker": "w"}).encode()
+    head = f"host: h\r\nauthorization: Bearer {own_service.admin}\r\ncontent-length: "
     enqueuing = f"POST /v1/tasks HTTP/1.1\r\n{head}{len(spec)}\r\n\r\n".encode() + spec
-    claiming = f"POST /v1/tasks/claim HTTP/1.1\r\n{head}{len(ask)}\r\n\r\n".encode() + ask
-    neighbours = [own.raw() for _ in range(8)]
+    claiming = f"POST /v1/tasks/claim HTTP/1.1\r\n{head}{len(body)}\r\n\r\n".encode() + body
+    neighbours = [own_service.raw() for _ in range(8)]
     for _ in range(40):
-        rude = [own.raw(request + b"x\r\n\r\n") for request in (enqueuing, claiming)]
+        malformed = [own_service.raw(request + b"x\r\n\r\n") for request in (enqueuing, claiming)]
         for neighbour in neighbours:
             neighbour.sendall(enqueuing)
         for neighbour in neighbours:
-            assert reply_on(neighbour).status == 201
-        for client in rude:
+            assert read_reply(neighbour).status == 201
+        for client in malformed:
             client.close()
     for neighbour in neighbours:
         neighbour.close()
 
-    assert "Traceback" not in own.log.read_text()
-    assert own.get("/healthz").status == 200
-    counts = own.get("/v1/counts?recount=true").json
+    assert "Traceback" not in own_service.log.read_text()
+    assert own_service.get("/healthz").status == 200
+    counts = own_service.get("/v1/counts?recount=true").json
     assert counts["agree"]
-    assert own.claim("q").status == 200
+    assert own_service.claim("q").status == 200

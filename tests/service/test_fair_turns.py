@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from tessera.service.fair_queue import FairQueue
 
 
-def emptied(turns: FairQueue[str]) -> list[str]:
+def drain(turns: FairQueue[str]) -> list[str]:
     """Drain the queue and return its items in order."""
     order = []
-    while (one := turns.next()) is not None:
-        order.append(one)
+    while (item := turns.next()) is not None:
+        order.append(item)
     return order
 
 
@@ -25,11 +25,11 @@ def test_one_key_is_served_in_order() -> None:
         turns.add("k", str(n), 1 + n % 2)
 
     assert len(turns) == 5
-    assert emptied(turns) == ["0", "1", "2", "3", "4"]
+    assert drain(turns) == ["0", "1", "2", "3", "4"]
     assert len(turns) == 0
 
 
-def test_a_key_with_many_does_not_hold_up_one_with_few() -> None:
+def test_a_busy_key_does_not_delay_a_quiet_one() -> None:
     """An item with a new key goes second, even behind a hundred with another key."""
     turns: FairQueue[str] = FairQueue()
     for _ in range(100):
@@ -37,21 +37,21 @@ def test_a_key_with_many_does_not_hold_up_one_with_few() -> None:
     assert turns.next() == "many"
     turns.add("few", "few", 1)
 
-    assert emptied(turns)[:2] == ["few", "many"]
+    assert drain(turns)[:2] == ["few", "many"]
 
 
-def test_a_batch_costs_its_key_as_much_as_it_takes() -> None:
+def test_a_batch_is_charged_by_its_size() -> None:
     """After a batch of ten, the other key gets ten turns."""
     turns: FairQueue[str] = FairQueue()
     for n in range(20):
         turns.add("batches", f"b{n}", 10)
         turns.add("singles", f"s{n}", 1)
 
-    first = [one[0] for one in emptied(turns)[:22]]
+    first = [item[0] for item in drain(turns)[:22]]
     assert Counter(first) == {"b": 2, "s": 20}
 
 
-def test_nothing_is_saved_up() -> None:
+def test_an_idle_key_accumulates_no_credit() -> None:
     """An idle key accumulates no credit."""
     turns: FairQueue[str] = FairQueue()
     turns.add("away", "a", 1)
@@ -63,24 +63,24 @@ def test_nothing_is_saved_up() -> None:
     for _ in range(10):
         turns.add("away", "a", 1)
 
-    assert "".join(emptied(turns))[:6] in ("ahahah", "hahaha")
+    assert "".join(drain(turns))[:6] in ("ahahah", "hahaha")
 
 
 @given(st.lists(st.one_of(st.tuples(st.sampled_from("abc"), st.integers(1, 9)), st.none()), max_size=80))
-def test_nobody_is_lost_or_served_twice(steps: list[tuple[str, int] | None]) -> None:
+def test_every_item_is_served_exactly_once(steps: list[tuple[str, int] | None]) -> None:
     """Every item leaves exactly once, in arrival order within its key."""
     turns: FairQueue[str] = FairQueue()
-    came: list[str] = []
-    went: list[str] = []
+    arrived: list[str] = []
+    served: list[str] = []
     for number, step in enumerate(steps):
         if step is None:
-            if (one := turns.next()) is not None:
-                went.append(one)
+            if (item := turns.next()) is not None:
+                served.append(item)
         else:
-            came.append(f"{step[0]}{number}")
-            turns.add(step[0], came[-1], step[1])
-    went += emptied(turns)
+            arrived.append(f"{step[0]}{number}")
+            turns.add(step[0], arrived[-1], step[1])
+    served += drain(turns)
 
     for key in "abc":
-        assert [one for one in went if one[0] == key] == [one for one in came if one[0] == key]
-    assert len(went) == len(came)
+        assert [item for item in served if item[0] == key] == [item for item in arrived if item[0] == key]
+    assert len(served) == len(arrived)

@@ -31,9 +31,9 @@ from tessera.service.routes import Routes
 from tessera.service.waiting import LongPolling
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
-from tests.service.running import Reply, Running, reply_on
+from tests.service.running import Reply, Running, read_reply
 
-VARIES = re.compile(rb"\d{4}-\d\d-\d\dT[0-9:.]+Z|\b[a-z]{1,3}_[0-9a-f]{12,}\b")  # instants and ids
+VARIES = re.compile(rb"\d{4}-\d\d-\d\dT[0-9:.]+Z|\b[a-z]{1,3}_[0-9a-f]{12,}\b")  # timestamps and ids
 
 
 def request(service: Running, path: str, body: bytes, *headers: str, chunked: bool = False) -> bytes:
@@ -47,24 +47,24 @@ def request(service: Running, path: str, body: bytes, *headers: str, chunked: bo
     return "\r\n".join(head).encode() + b"\r\n\r\n" + body
 
 
-def ask(service: Running, path: str, body: bytes, *headers: str, chunked: bool = False) -> Reply:
+def post(service: Running, path: str, body: bytes, *headers: str, chunked: bool = False) -> Reply:
     """Send a POST and return the response."""
-    with service.raw(request(service, path, body, *headers, chunked=chunked)) as bare:
-        return reply_on(bare)
+    with service.raw(request(service, path, body, *headers, chunked=chunked)) as sock:
+        return read_reply(sock)
 
 
-def lasting(reply: Reply) -> tuple[Any, ...]:
+def stable_parts(reply: Reply) -> tuple[Any, ...]:
     """Return the parts of a response that are the same for repeated requests."""
     headers = {name: value for name, value in reply.headers.items() if name not in ("date", "x-request-id")}
     return reply.status, headers, VARIES.sub(b"?", reply.body)
 
 
-def silent(bare: socket.socket, seconds: float) -> None:
+def assert_silent(sock: socket.socket, seconds: float) -> None:
     """Check that no response arrives for the given time."""
-    bare.settimeout(seconds)
+    sock.settimeout(seconds)
     with pytest.raises(TimeoutError):
-        bare.recv(1)
-    bare.settimeout(10)
+        sock.recv(1)
+    sock.settimeout(10)
 
 
 @pytest.mark.parametrize(("path", "body", "headers"), [
@@ -90,20 +90,22 @@ def silent(bare: socket.socket, seconds: float) -> None:
     ("/v1/tasks/claim?queue=express", b'{"worker":"w"}', ()),
     ("/v1/tasks/claim", b"{" + b" " * FAST_PATH_BODY_BYTES_MAX + b"}", ()),
 ])  # fmt: skip
-def test_both_ways_answer_alike(service: Running, path: str, body: bytes, headers: tuple[str, ...]) -> None:
+def test_both_paths_return_the_same_response(
+    service: Running, path: str, body: bytes, headers: tuple[str, ...]
+) -> None:
     """Plain and chunked forms of a request get the same response, apart from ids and times."""
     for queue in ("express", "express-empty"):
         service.queue(queue)
     for _ in range(8):
         service.enqueue("express")
 
-    fast_path, ordinary = (ask(service, path, body, *headers, chunked=chunked) for chunked in (False, True))
+    fast_path, ordinary = (post(service, path, body, *headers, chunked=chunked) for chunked in (False, True))
 
-    assert lasting(fast_path) == lasting(ordinary)
+    assert stable_parts(fast_path) == stable_parts(ordinary)
 
 
 @pytest.mark.parametrize(
-    ("path", "asks"),
+    ("path", "requests"),
     [
         (
             "/v1/tasks/heartbeat",
@@ -134,58 +136,58 @@ def test_both_ways_answer_alike(service: Running, path: str, body: bytes, header
         ),
     ],
 )
-def test_a_head_that_was_seen_before_is_read_as_at_first(
-    service: Running, path: str, asks: list[tuple[bytes, str]]
+def test_a_cached_head_gives_the_same_response(
+    service: Running, path: str, requests: list[tuple[bytes, str]]
 ) -> None:
     """Requests that reuse a cached head get the same responses as on a new connection."""
-    service.get("/v1/queues")  # the key is known from here on
-    with service.raw(request(service, path, *asks[0][:1], asks[0][1])) as bare:
-        first = reply_on(bare)
-        for body, header in asks:
-            own = (text.replace("KEY", service.admin) for text in (body.decode(), header))
-            whole = request(service, path, next(own).encode(), next(own))
+    service.get("/v1/queues")  # caches the key
+    with service.raw(request(service, path, *requests[0][:1], requests[0][1])) as sock:
+        first = read_reply(sock)
+        for body, header in requests:
+            own_service = (text.replace("KEY", service.admin) for text in (body.decode(), header))
+            whole = request(service, path, next(own_service).encode(), next(own_service))
             with service.raw(whole) as other:
-                alone = lasting(reply_on(other))
-            bare.sendall(whole)
-            assert lasting(reply_on(bare)) == alone
+                alone = stable_parts(read_reply(other))
+            sock.sendall(whole)
+            assert stable_parts(read_reply(sock)) == alone
             if alone[0] == 400 and b"no HTTP" in alone[2]:
-                return  # and the connection is closed
+                return  # the server has closed the connection
     assert first.status == 404
 
 
-def test_a_wrong_key_is_refused_by_both(service: Running) -> None:
+def test_both_paths_reject_an_invalid_key(service: Running) -> None:
     """A missing or unknown key is rejected before the body is read."""
     for line in ("authorization: Bearer tessera_wrong", "x: y"):
         head = f"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\n{line}\r\ncontent-length: 5\r\n\r\n"
-        with service.raw(head.encode()) as bare:
-            assert reply_on(bare).code == "unauthorized"
+        with service.raw(head.encode()) as sock:
+            assert read_reply(sock).code == "unauthorized"
 
 
 @pytest.mark.parametrize("cut", [1, 20, -40, -20, -1])
-def test_a_request_in_two_pieces(service: Running, cut: int) -> None:
+def test_a_split_request_gets_the_same_response(service: Running, cut: int) -> None:
     """A request split at any byte gets the same response as a complete one."""
     service.queue("pieces")
     service.enqueue("pieces")
-    service.get("/v1/queues")  # the key is known from here on
+    service.get("/v1/queues")  # caches the key
     whole = request(service, "/v1/tasks/claim", b'{"queue":"pieces","worker":"w"}')
-    with service.raw(whole[:cut]) as bare:
-        silent(bare, 0.05)
-        bare.sendall(whole[cut:])
-        assert reply_on(bare).status == 200
+    with service.raw(whole[:cut]) as sock:
+        assert_silent(sock, 0.05)
+        sock.sendall(whole[cut:])
+        assert read_reply(sock).status == 200
 
 
-def test_a_body_that_is_late_goes_the_ordinary_way(service: Running) -> None:
+def test_a_late_body_takes_the_regular_path(service: Running) -> None:
     """A body that arrives seconds after its head is still handled."""
     service.queue("late-body")
     service.enqueue("late-body")
     whole = request(service, "/v1/tasks/claim", b'{"queue":"late-body","worker":"w"}')
-    with service.raw(whole[:-9]) as bare:
-        silent(bare, 2.2)
-        bare.sendall(whole[-9:])
-        assert reply_on(bare).status == 200
+    with service.raw(whole[:-9]) as sock:
+        assert_silent(sock, 2.2)
+        sock.sendall(whole[-9:])
+        assert read_reply(sock).status == 200
 
 
-def test_requests_in_a_row_are_answered_in_order(service: Running) -> None:
+def test_pipelined_responses_are_in_order(service: Running) -> None:
     """Pipelined requests for both paths are answered in order."""
     service.queue("row")
     for _ in range(4):
@@ -194,32 +196,32 @@ def test_requests_in_a_row_are_answered_in_order(service: Running) -> None:
     wrong = request(service, "/v1/tasks/heartbeat", b'{"task_id":"t_none","fencing_token":1}')
     plain = b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n"
     last = request(service, "/v1/tasks/claim", b'{"queue":"row","worker":"w"}', "connection: close")
-    with service.raw(claim + wrong + plain + claim + claim + plain + last) as bare:
-        said = b"".join(iter(partial(bare.recv, 65_536), b""))
+    with service.raw(claim + wrong + plain + claim + claim + plain + last) as sock:
+        received = b"".join(iter(partial(sock.recv, 65_536), b""))
 
-    statuses = [int(status) for status in re.findall(rb"HTTP/1.1 (\d+)", said)]
+    statuses = [int(status) for status in re.findall(rb"HTTP/1.1 (\d+)", received)]
     assert statuses == [200, 404, 200, 200, 200, 200, 200]
 
 
-def test_a_request_on_its_way_is_answered_when_the_service_stops(own: Running) -> None:
+def test_an_in_flight_request_completes_during_shutdown(own_service: Running) -> None:
     """A request whose body arrives during shutdown is answered with `Connection: close`."""
-    own.queue("stopping")
-    task_id = own.enqueue("stopping")
-    own.claim("stopping")
+    own_service.queue("stopping")
+    task_id = own_service.enqueue("stopping")
+    own_service.claim("stopping")
     body = json.dumps({"task_id": task_id, "fencing_token": 1}).encode()
-    whole = request(own, "/v1/tasks/heartbeat", body)
-    with own.raw(whole[:-5]) as bare:
-        own.get("/healthz")
-        own.process.terminate()
-        silent(bare, 0.1)
-        bare.sendall(whole[-5:])
-        reply = reply_on(bare)
+    whole = request(own_service, "/v1/tasks/heartbeat", body)
+    with own_service.raw(whole[:-5]) as sock:
+        own_service.get("/healthz")
+        own_service.process.terminate()
+        assert_silent(sock, 0.1)
+        sock.sendall(whole[-5:])
+        reply = read_reply(sock)
 
     assert (reply.status, reply.headers["connection"]) == (200, "close")
-    assert own.process.wait(30) == 0
+    assert own_service.process.wait(30) == 0
 
 
-class Heard:
+class RecordingWriter:
     """A fake response writer that records responses."""
 
     def __init__(self) -> None:
@@ -246,7 +248,7 @@ class Heard:
         self.reply(int(head.split()[1]), None, body)
 
 
-def express_of(engine: LoopEngine, keys: KeyCache) -> FastPath:
+def fast_path_for(engine: LoopEngine, keys: KeyCache) -> FastPath:
     """Build a fast path for an engine."""
     runtime, metrics, settings = real_runtime(), Metrics(), Settings()
     log = RequestLog(StringIO(), runtime, False, asyncio.get_running_loop())
@@ -255,7 +257,7 @@ def express_of(engine: LoopEngine, keys: KeyCache) -> FastPath:
     return FastPath(engine, Routes(SURFACE.values()), keys, Edge(None), waits, replies, metrics, runtime)
 
 
-def test_it_makes_no_task_and_knows_its_keys(tmp_path: Path) -> None:
+def test_the_fast_path_needs_a_cached_key_and_no_asyncio_task(tmp_path: Path) -> None:
     """Claims, heartbeats and submits need no asyncio task. An uncached key does not take the fast path."""
     with tessera.open(str(tmp_path / "s.db")) as store:
         store.define_queue("q")
@@ -271,7 +273,7 @@ def test_it_makes_no_task_and_knows_its_keys(tmp_path: Path) -> None:
     async def main() -> list[int]:
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
         keys = KeyCache(engine, real_runtime())
-        fast_path = express_of(engine, keys)
+        fast_path = fast_path_for(engine, keys)
         assert fast_path.try_request(b"/v1/tasks/claim", headers, None) is None
         await keys.caller(secret, "here")
         statuses = []
@@ -280,16 +282,16 @@ def test_it_makes_no_task_and_knows_its_keys(tmp_path: Path) -> None:
             (b"heartbeat", lease),
             (b"submit", lease),
         ):
-            passage, heard = (
+            fast_request, recorder = (
                 fast_path.try_request(b"/v1/tasks/" + path, headers[: 2 + (path != b"heartbeat")], None),
-                Heard(),
+                RecordingWriter(),
             )
-            assert passage is not None
-            assert passage.accept_body(body)
-            passage.start(heard)
+            assert fast_request is not None
+            assert fast_request.accept_body(body)
+            fast_request.start(recorder)
             assert asyncio.all_tasks() == {asyncio.current_task()}
-            await heard.came.wait()
-            statuses.append(heard.answers[0][0])
+            await recorder.came.wait()
+            statuses.append(recorder.answers[0][0])
         engine.close()
         return statuses
 
@@ -309,7 +311,7 @@ def test_a_head_is_parsed_once(tmp_path: Path) -> None:
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
         keys = KeyCache(engine, real_runtime())
         await keys.caller(secret, "here")
-        fast_path = express_of(engine, keys)
+        fast_path = fast_path_for(engine, keys)
         heads = RepeatedHeads(fast_path)
         assert heads.request(submit(b'{"task_id":"t","fencing_token":1}', "first"), None) is None
         headers = [
@@ -333,14 +335,14 @@ def test_a_head_is_parsed_once(tmp_path: Path) -> None:
             assert heads.request(other, None) is None
         for key in ("", "a\nx: y", "a\r\n b", "a\r\nx: y", "\u00e9", "k" * 256):
             assert heads.request(whole.replace(b"again", key.encode()), None) is None
-        keys.forget()  # as when a key has been revoked
+        keys.forget()  # as after a revocation
         assert heads.request(submit(b'{"task_id":"t","fencing_token":12}', "third"), None) is None
         engine.close()
 
     asyncio.run(main())
 
 
-def test_what_fails_unforeseen_is_answered_and_logged(
+def test_an_unexpected_error_gives_500_and_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """An unexpected engine error gives a 500 without details, and is logged in full."""
@@ -352,14 +354,14 @@ def test_what_fails_unforeseen_is_answered_and_logged(
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
         keys = KeyCache(engine, real_runtime())
         await keys.caller(secret, "here")
-        fast_path, heard = express_of(engine, keys), Heard()
+        fast_path, recorder = fast_path_for(engine, keys), RecordingWriter()
         fast_path.call = lambda then, *_: then(RuntimeError("the floor is lava"))
-        passage = fast_path.try_request(b"/v1/tasks/heartbeat", headers, None)
-        assert passage is not None
-        assert passage.accept_body(b'{"task_id":"t","fencing_token":1}')
-        passage.start(heard)
+        fast_request = fast_path.try_request(b"/v1/tasks/heartbeat", headers, None)
+        assert fast_request is not None
+        assert fast_request.accept_body(b'{"task_id":"t","fencing_token":1}')
+        fast_request.start(recorder)
         engine.close()
-        return heard.answers[0]
+        return recorder.answers[0]
 
     with caplog.at_level(logging.ERROR):
         status, body = asyncio.run(main())

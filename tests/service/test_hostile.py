@@ -11,7 +11,7 @@ from contextlib import suppress
 import pytest
 
 from tessera.core.limits import BODY_SECONDS_MAX, HEAD_SECONDS_MAX, JSON_BODY_BYTES_MAX
-from tests.service.running import Aside, Running, reply_on
+from tests.service.running import Aside, Running, read_reply
 
 MIB = 1 << 20
 MEMORY_MAX = 100 * MIB
@@ -19,13 +19,20 @@ MEMORY_MAX = 100 * MIB
 
 def head(service: Running, path: str = "/v1/tasks", *lines: str) -> bytes:
     """Return the head of a POST with the admin key."""
-    named = [f"POST {path} HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *lines, "", ""]
-    return "\r\n".join(named).encode()
+    head_lines = [
+        f"POST {path} HTTP/1.1",
+        "host: h",
+        f"authorization: Bearer {service.admin}",
+        *lines,
+        "",
+        "",
+    ]
+    return "\r\n".join(head_lines).encode()
 
 
-def task(brief: bytes, **more: bytes) -> bytes:
+def task(brief: bytes, **extra: bytes) -> bytes:
     """Return an enqueue body with the given brief."""
-    rest = b"".join(b', "%s": %s' % (name.encode(), value) for name, value in more.items())
+    rest = b"".join(b', "%s": %s' % (name.encode(), value) for name, value in extra.items())
     return b'{"queue": "hostile", "kind": "k", "brief": %s%s}' % (brief, rest)
 
 
@@ -54,13 +61,13 @@ BODIES = {
 
 
 @pytest.mark.parametrize("name", BODIES)
-def test_a_hostile_body_is_refused_within_a_second(service: Running, name: str) -> None:
+def test_a_hostile_body_is_rejected_within_a_second(service: Running, name: str) -> None:
     """Each bad body gets a 4xx problem within a second, stores nothing and leaks no memory."""
     service.queue("hostile")
     before = service.memory_bytes()
-    with service.raw(head(service, "/v1/tasks", f"content-length: {len(BODIES[name])}")) as bare:
-        sending = Aside(_send, bare, BODIES[name])
-        reply = reply_on(bare)
+    with service.raw(head(service, "/v1/tasks", f"content-length: {len(BODIES[name])}")) as sock:
+        sending = Aside(_send, sock, BODIES[name])
+        reply = read_reply(sock)
         sending.result()
 
     assert (reply.status, reply.code) == (400, "invalid_request")
@@ -69,23 +76,23 @@ def test_a_hostile_body_is_refused_within_a_second(service: Running, name: str) 
     assert service.memory_bytes() - before < MEMORY_MAX
 
 
-def test_a_byte_order_mark_before_a_body_is_passed_over(service: Running) -> None:
+def test_a_byte_order_mark_is_ignored(service: Running) -> None:
     """A byte order mark is ignored, as the JSON standard allows, because Windows programs write one."""
     queue = service.queue("marked")
     body = b"\xef\xbb\xbf" + task(b"{}").replace(b"hostile", queue.encode())
-    with service.raw(head(service, "/v1/tasks", f"content-length: {len(body)}")) as bare:
-        bare.sendall(body)
-        assert reply_on(bare).status == 201
+    with service.raw(head(service, "/v1/tasks", f"content-length: {len(body)}")) as sock:
+        sock.sendall(body)
+        assert read_reply(sock).status == 201
 
 
-def _send(bare: socket.socket, body: bytes) -> None:
+def _send(sock: socket.socket, body: bytes) -> None:
     try:
-        bare.sendall(body)
+        sock.sendall(body)
     except OSError:
-        return  # it was refused in the middle
+        return  # the server rejected the request mid-upload
 
 
-def test_answers_to_hostile_bodies_are_prompt(service: Running) -> None:
+def test_expensive_bodies_are_handled_quickly(service: Running) -> None:
     """The most expensive bodies take less than a second each."""
     service.queue("hostile")
     for name, body in BODIES.items():
@@ -94,7 +101,7 @@ def test_answers_to_hostile_bodies_are_prompt(service: Running) -> None:
         assert time.monotonic() - start < 1, name
 
 
-def test_h12_a_compressed_body_is_not_opened(service: Running) -> None:
+def test_h12_a_compressed_body_is_rejected_unread(service: Running) -> None:
     """H12: a compressed body gives 415 without being read. A missing key gives 401 first."""
     bomb = gzip.compress(b"\x00" * (32 * MIB))
     for coding in ("gzip", "deflate", "br", "zstd", "gzip, gzip", "x-unknown"):
@@ -103,12 +110,12 @@ def test_h12_a_compressed_body_is_not_opened(service: Running) -> None:
     for path in ("/v1/tasks", "/v1/blobs"):
         for coding in ("gzip, chunked", "identity, chunked"):
             chunks = b"%x\r\n%s\r\n0\r\n\r\n" % (len(bomb), bomb)
-            with service.raw(head(service, path, f"transfer-encoding: {coding}") + chunks) as bare:
-                assert reply_on(bare).status == 415
+            with service.raw(head(service, path, f"transfer-encoding: {coding}") + chunks) as sock:
+                assert read_reply(sock).status == 415
     assert service.post("/v1/tasks", bomb, key=None, headers={"content-encoding": "gzip"}).status == 401
 
 
-def test_a_body_says_that_it_is_json(service: Running) -> None:
+def test_the_content_type_must_be_json(service: Running) -> None:
     """Only JSON in UTF-8, or no content type at all, is accepted."""
     service.queue("types")
     body = b'{"queue": "types", "kind": "k", "brief": {}}'
@@ -133,13 +140,13 @@ def test_an_idempotency_key_is_visible_ascii(service: Running, value: str) -> No
     token = service.claim("keys").json["fencing_token"]
     body = b'{"task_id": "%s", "fencing_token": %d}' % (task_id.encode(), token)
     line = b"idempotency-key: " + value.encode("latin-1") + b"\r\n"
-    with service.raw(_submit(service, line, body)) as bare:
-        assert reply_on(bare).code == "invalid_request"
-    with service.raw(_submit(service, b"idempotency-key: a\r\nidempotency-key: a\r\n", body)) as bare:
-        assert reply_on(bare).code == "invalid_request"
+    with service.raw(_submit(service, line, body)) as sock:
+        assert read_reply(sock).code == "invalid_request"
+    with service.raw(_submit(service, b"idempotency-key: a\r\nidempotency-key: a\r\n", body)) as sock:
+        assert read_reply(sock).code == "invalid_request"
     assert service.get(f"/v1/tasks/{task_id}/results").json["results"] == []
-    with service.raw(_submit(service, b"idempotency-key:   k-%s \t\r\n" % task_id.encode(), body)) as bare:
-        assert reply_on(bare).status == 200  # white space around it is HTTP's own
+    with service.raw(_submit(service, b"idempotency-key:   k-%s \t\r\n" % task_id.encode(), body)) as sock:
+        assert read_reply(sock).status == 200  # HTTP strips the surrounding whitespace
 
 
 def _submit(service: Running, lines: bytes, body: bytes) -> bytes:
@@ -152,18 +159,18 @@ def _submit(service: Running, lines: bytes, body: bytes) -> bytes:
     ["content-length: 99999999999999999999"], ["transfer-encoding: chunked", "content-length: 5"],
     ["transfer-encoding: gzip"],
 ])  # fmt: skip
-def test_h13_a_length_that_lies_is_refused(service: Running, lines: list[str]) -> None:
+def test_h13_an_invalid_content_length_is_rejected(service: Running, lines: list[str]) -> None:
     """H13: a `Content-Length` that is invalid, repeated or conflicts with the encoding gives 400."""
-    with service.raw(head(service, "/v1/tasks", *lines) + b"{}   ") as bare:
-        assert reply_on(bare).code == "invalid_request"
+    with service.raw(head(service, "/v1/tasks", *lines) + b"{}   ") as sock:
+        assert read_reply(sock).code == "invalid_request"
 
 
 def test_h13_a_chunked_body_ends_at_the_limit(service: Running) -> None:
     """H13: an endless chunked body is read only up to the limit and gives 400."""
     before = service.memory_bytes()
-    with service.raw(head(service, "/v1/tasks", "transfer-encoding: chunked")) as bare:
-        sending = Aside(_send, bare, (b"10000\r\n" + b"x" * 65_536 + b"\r\n") * 1_024)
-        reply = reply_on(bare)
+    with service.raw(head(service, "/v1/tasks", "transfer-encoding: chunked")) as sock:
+        sending = Aside(_send, sock, (b"10000\r\n" + b"x" * 65_536 + b"\r\n") * 1_024)
+        reply = read_reply(sock)
         assert reply.code == "invalid_request"
         assert "limit" in reply.json["detail"]
         assert reply.headers["connection"] == "close"
@@ -171,7 +178,7 @@ def test_h13_a_chunked_body_ends_at_the_limit(service: Running) -> None:
     assert service.memory_bytes() - before < MEMORY_MAX
 
 
-def test_h01_a_client_that_leaves_in_the_middle_leaves_nothing(service: Running) -> None:
+def test_h01_a_truncated_body_has_no_effect(service: Running) -> None:
     """H01: 200 truncated bodies have no effect, leak no connections and do not disturb other clients."""
     service.queue("torn")
     for _ in range(200):
@@ -185,45 +192,45 @@ def test_h01_a_client_that_leaves_in_the_middle_leaves_nothing(service: Running)
 
 
 def _connections(service: Running) -> list[str]:
-    folder = f"/proc/{service.process.pid}/fd"
+    directory = f"/proc/{service.process.pid}/fd"
     files = []
-    for fd in os.listdir(folder):
+    for fd in os.listdir(directory):
         with suppress(FileNotFoundError):  # closed since it was listed
-            files.append(os.readlink(f"{folder}/{fd}"))
+            files.append(os.readlink(f"{directory}/{fd}"))
     return [file for file in files if file.startswith("socket:")]
 
 
-def test_h14_slow_clients_are_dropped_and_disturb_nobody(service: Running) -> None:
+def test_h14_slow_clients_are_dropped_without_affecting_others(service: Running) -> None:
     """H14: slow or silent connections get 400 or are closed in bounded time, and heartbeats stay fast."""
     service.queue("slow", heartbeat_seconds=1, miss_limit=2)
     task_id = service.enqueue("slow")
     service.claim("slow")
     start = time.monotonic()
     silent = [service.raw() for _ in range(50)]
-    answered = service.raw(b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n")
-    assert reply_on(answered).status == 200
-    answered.sendall(b"\r\n")
-    dribbling = [service.raw(b"POST /v1/tasks HTTP/1.1\r\nx: ") for _ in range(100)]
+    served = service.raw(b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n")
+    assert read_reply(served).status == 200
+    served.sendall(b"\r\n")
+    slow_senders = [service.raw(b"POST /v1/tasks HTTP/1.1\r\nx: ") for _ in range(100)]
     bodiless = [service.raw(head(service, "/v1/tasks", "content-length: 1000")) for _ in range(50)]
     while time.monotonic() - start < max(HEAD_SECONDS_MAX, BODY_SECONDS_MAX) + 2:
-        for bare in dribbling:
-            bare.send(b"y") if time.monotonic() - start < HEAD_SECONDS_MAX - 1 else None
+        for sock in slow_senders:
+            sock.send(b"y") if time.monotonic() - start < HEAD_SECONDS_MAX - 1 else None
         beat = time.monotonic()
         assert service.post("/v1/tasks/heartbeat", {"task_id": task_id, "fencing_token": 1}).status == 200
         assert time.monotonic() - beat < 1
         time.sleep(0.25)
 
-    for bare in (*dribbling, *bodiless):
-        with bare:
-            assert reply_on(bare).code == "invalid_request"
-    for bare in (answered, *silent):  # an empty line behind a request is no head that is late
-        with bare:
-            assert bare.recv(1) == b""
+    for sock in (*slow_senders, *bodiless):
+        with sock:
+            assert read_reply(sock).code == "invalid_request"
+    for sock in (served, *silent):  # a blank line after a request does not start a new head
+        with sock:
+            assert sock.recv(1) == b""
 
 
-def test_headers_without_end_are_refused(service: Running) -> None:
+def test_endless_headers_are_rejected(service: Running) -> None:
     """Headers over 64 KiB are rejected, close the connection and are not buffered."""
-    with service.raw(b"GET /v1/queues HTTP/1.1\r\n") as bare:
-        sending = Aside(_send, bare, b"x: " + b"y" * (8 * MIB))
-        assert reply_on(bare).code == "invalid_request"
+    with service.raw(b"GET /v1/queues HTTP/1.1\r\n") as sock:
+        sending = Aside(_send, sock, b"x: " + b"y" * (8 * MIB))
+        assert read_reply(sock).code == "invalid_request"
         sending.result()

@@ -11,42 +11,46 @@ import pytest
 
 import tessera
 from tessera.core.limits import WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
-from tests.service.running import Aside, Running, reply_on, serving
+from tests.service.running import Aside, Running, read_reply, serving
 
 
-def wrong(number: int) -> str:
+def invalid_key(number: int) -> str:
     """Return an invalid key with a unique prefix."""
     return f"tessera_{number:04d}{'x' * 39}"
 
 
-def test_wrong_keys_are_throttled_by_address(own: Running) -> None:
+def test_invalid_keys_are_throttled_by_address(own_service: Running) -> None:
     """Many invalid keys from one address give 429, while valid keys from that address still work."""
-    codes = [own.get("/v1/queues", key=wrong(number)).code for number in range(WRONG_KEYS_BURST + 5)]
+    codes = [
+        own_service.get("/v1/queues", key=invalid_key(number)).code for number in range(WRONG_KEYS_BURST + 5)
+    ]
 
     assert codes[:WRONG_KEYS_BURST] == ["unauthorized"] * WRONG_KEYS_BURST
     assert codes[-1] == "rate_limited"
-    refused = own.get("/v1/queues", key=wrong(9_999))
+    refused = own_service.get("/v1/queues", key=invalid_key(9_999))
     assert (refused.status, refused.json["definite"]) == (429, True)
     assert 1 <= int(refused.headers["retry-after"]) <= WRONG_KEYS_SECONDS
-    assert own.get("/v1/queues").status == 200
-    assert own.get("/v1/queues", key=own.key()).status == 200
+    assert own_service.get("/v1/queues").status == 200
+    assert own_service.get("/v1/queues", key=own_service.key()).status == 200
 
 
-def test_wrong_keys_are_throttled_by_their_beginning(tmp_path: Path) -> None:
+def test_invalid_keys_are_throttled_by_prefix(tmp_path: Path) -> None:
     """Behind an edge proxy, throttling is per forwarded address and per key prefix."""
-    with serving(tmp_path, TESSERA_EDGE_SECRET="an edge secret") as own:
+    with serving(tmp_path, TESSERA_EDGE_SECRET="an edge secret") as own_service:
         edge = {"x-edge-auth": "an edge secret"}
         for number in range(WRONG_KEYS_BURST + 2):
-            from_there = {**edge, "x-forwarded-for": f"10.0.0.{number}"}
-            last = own.get("/v1/queues", key=f"tessera_guess123-{number}", headers=from_there)
-        elsewhere = own.get("/v1/queues", key=wrong(1), headers={**edge, "x-forwarded-for": "10.9.9.9"})
+            forwarded = {**edge, "x-forwarded-for": f"10.0.0.{number}"}
+            last = own_service.get("/v1/queues", key=f"tessera_guess123-{number}", headers=forwarded)
+        elsewhere = own_service.get(
+            "/v1/queues", key=invalid_key(1), headers={**edge, "x-forwarded-for": "10.9.9.9"}
+        )
 
     assert last.code == "rate_limited"
     assert elsewhere.code == "unauthorized"
 
 
 @pytest.mark.parametrize("value", ["", "Bearer", "Bearer ", "Basic {}", "{}", "Token {}"])
-def test_only_a_bearer_is_read(service: Running, value: str) -> None:
+def test_only_the_bearer_scheme_is_accepted(service: Running, value: str) -> None:
     """Only the Bearer scheme is accepted."""
     given = {"authorization": value.format(service.admin)}
 
@@ -57,7 +61,7 @@ def test_only_a_bearer_is_read(service: Running, value: str) -> None:
     )
 
 
-def test_a_key_in_the_query_is_refused(service: Running) -> None:
+def test_a_key_in_the_query_is_rejected(service: Running) -> None:
     """A key in the query gives 401 under any parameter name, even with a valid header."""
     for query in (
         f"key={service.admin}",
@@ -68,7 +72,7 @@ def test_a_key_in_the_query_is_refused(service: Running) -> None:
         assert service.get(f"/v1/tasks?{query}").code == "unauthorized"
 
 
-def test_a_request_may_not_hold_its_own_key(service: Running) -> None:
+def test_a_request_cannot_contain_its_own_key(service: Running) -> None:
     """A request that contains its own key in the body or idempotency key is rejected."""
     service.queue("own-key")
     task_id = service.enqueue("own-key")
@@ -82,7 +86,7 @@ def test_a_request_may_not_hold_its_own_key(service: Running) -> None:
     assert service.post("/v1/tasks/claim", {"queue": "own-key", "worker": service.admin}).status == 400
 
 
-def test_a_key_issued_or_revoked_by_another_process_counts_at_once(service: Running) -> None:
+def test_key_changes_by_another_process_apply_immediately(service: Running) -> None:
     """Keys issued or revoked with the CLI take effect immediately in a running service."""
     with tessera.open(str(service.store)) as store:
         issued = store.issue_key(name="beside")
@@ -91,7 +95,7 @@ def test_a_key_issued_or_revoked_by_another_process_counts_at_once(service: Runn
         assert service.get("/v1/queues", key=issued.key).code == "unauthorized"
 
 
-def test_an_expired_key_counts_no_more(service: Running) -> None:
+def test_an_expired_key_is_rejected(service: Running) -> None:
     """A cached key is rejected as soon as it expires."""
     key = service.key(name="brief life")
     assert service.get("/v1/queues", key=key).status == 200
@@ -103,7 +107,7 @@ def test_an_expired_key_counts_no_more(service: Running) -> None:
     assert service.get("/v1/queues", key=key).code == "unauthorized"
 
 
-def test_a_revoked_key_waits_no_longer(service: Running) -> None:
+def test_revoking_a_key_fails_its_waiting_claim(service: Running) -> None:
     """Revoking a key fails its waiting claim with `unauthorized`."""
     service.queue("revoked")
     issued = service.post("/v1/admin/keys", {"queues": ["revoked"]}).json
@@ -123,9 +127,9 @@ def test_a_revoked_key_waits_no_longer(service: Running) -> None:
     assert service.claim("revoked").status == 200
 
 
-def test_the_edge_secret_comes_first(tmp_path: Path) -> None:
+def test_the_edge_secret_is_checked_first(tmp_path: Path) -> None:
     """The edge secret is checked before path, method and key, except on health routes."""
-    with serving(tmp_path, TESSERA_EDGE_SECRET="a good secret") as own:
+    with serving(tmp_path, TESSERA_EDGE_SECRET="a good secret") as own_service:
         for method, path in (
             ("GET", "/v1/queues"),
             ("GET", "/nothing"),
@@ -134,13 +138,13 @@ def test_the_edge_secret_comes_first(tmp_path: Path) -> None:
             ("POST", "/v1/tasks"),
         ):
             for headers in ({}, {"x-edge-auth": "a good secreT"}, {"x-edge-auth": ""}):
-                reply = own.call(method, path, headers=headers)
+                reply = own_service.call(method, path, headers=headers)
                 assert (reply.status, reply.code) == (403, "forbidden")
         good = {"x-edge-auth": "a good secret"}
-        assert own.get("/v1/queues", headers=good).status == 200
-        assert own.get("/nothing", headers=good).status == 404
+        assert own_service.get("/v1/queues", headers=good).status == 200
+        assert own_service.get("/nothing", headers=good).status == 404
         for path in ("/healthz", "/v1/health"):
-            assert own.get(path, key=None).status == 200
+            assert own_service.get(path, key=None).status == 200
 
 
 @pytest.mark.parametrize("form", ["text", "json"])
@@ -148,49 +152,53 @@ def test_h11_no_key_is_ever_shown(tmp_path: Path, form: str) -> None:
     """H11: keys, and even the first 12 characters of their secret, never appear in responses, logs or
     events.
     """
-    with serving(tmp_path, TESSERA_LOG=form) as own:
-        own.queue("q")
-        key = own.key(queues=["q"])
-        for sent in (key, own.admin):
-            own.get(f"/v1/queues?token={sent}")
-            own.get(f"/{sent}", key=sent)
-            own.get(f"/v1/tasks/{sent}", key=sent)
-            own.get(f"/v1/tasks/{sent}/results", key=None)
-            own.get("/v1/queues", headers={"x-api-key": sent, "cookie": sent, "user-agent": sent}, key=sent)
-            own.get("/v1/queues", key=f"{sent}x")
-            own.get(f"/v1/tasks?state={sent}", key=sent)
+    with serving(tmp_path, TESSERA_LOG=form) as own_service:
+        own_service.queue("q")
+        key = own_service.key(queues=["q"])
+        for sent in (key, own_service.admin):
+            own_service.get(f"/v1/queues?token={sent}")
+            own_service.get(f"/{sent}", key=sent)
+            own_service.get(f"/v1/tasks/{sent}", key=sent)
+            own_service.get(f"/v1/tasks/{sent}/results", key=None)
+            own_service.get(
+                "/v1/queues", headers={"x-api-key": sent, "cookie": sent, "user-agent": sent}, key=sent
+            )
+            own_service.get("/v1/queues", key=f"{sent}x")
+            own_service.get(f"/v1/tasks?state={sent}", key=sent)
             for body in (
                 {"api_key": sent},
                 {"queue": sent, "kind": sent, "brief": {"a": sent}},
                 {"queue": "q", "kind": "k", "brief": {}, "effect_class": sent},
             ):
-                own.post("/v1/tasks", body, key=sent)
-                own.post("/v1/tasks", body, key="tessera_other")
-            own.post("/v1/tasks/submit", {"task_id": "x"}, key=sent, headers={"idempotency-key": sent})
-            with own.raw(f"GET /{sent} {sent}\r\n\r\n".encode()):
+                own_service.post("/v1/tasks", body, key=sent)
+                own_service.post("/v1/tasks", body, key="tessera_other")
+            own_service.post(
+                "/v1/tasks/submit", {"task_id": "x"}, key=sent, headers={"idempotency-key": sent}
+            )
+            with own_service.raw(f"GET /{sent} {sent}\r\n\r\n".encode()):
                 pass
-        broken = sqlite3.connect(own.store)
+        broken = sqlite3.connect(own_service.store)
         with broken:
             broken.execute("drop table briefs")
         broken.close()
-        assert own.post("/v1/tasks", {"queue": "q", "kind": "k", "brief": {}}, key=key).status == 500
-        own.get("/v1/events?limit=10000")
-        own.stop()
-        shown = b"\n".join(own.seen) + own.log.read_bytes()
+        assert own_service.post("/v1/tasks", {"queue": "q", "kind": "k", "brief": {}}, key=key).status == 500
+        own_service.get("/v1/events?limit=10000")
+        own_service.stop()
+        shown = b"\n".join(own_service.seen) + own_service.log.read_bytes()
 
     assert b"Traceback" in shown
-    for sent in (key, own.admin):
+    for sent in (key, own_service.admin):
         assert sent.removeprefix("tessera_")[:12].encode() not in shown
     assert not re.search(rb"tessera_(?!other|none)[A-Za-z0-9_-]{20,}", shown)
 
 
-def test_two_keys_are_none(service: Running) -> None:
+def test_two_authorization_headers_are_rejected(service: Running) -> None:
     """Two `Authorization` headers give 401 with an explanation, even if they are equal."""
     mine, body = f"authorization: Bearer {service.admin}\r\n", b'{"queue": "q", "worker": "w"}'
     for other in (mine, "authorization: Bearer x\r\n", "Authorization: Basic eDp5\r\n"):
         for keys in (mine + other, other + mine):
             head = f"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\n{keys}content-length: {len(body)}\r\n\r\n"
-            with service.raw(head.encode() + body) as bare:
-                reply = reply_on(bare)
+            with service.raw(head.encode() + body) as sock:
+                reply = read_reply(sock)
             assert (reply.status, reply.code) == (401, "unauthorized")
             assert "sent twice" in reply.json["detail"]

@@ -13,15 +13,15 @@ import pytest
 
 import tessera
 from tests.service.load import Load
-from tests.service.running import SERVE, Aside, Running, reply_on, serving
+from tests.service.running import SERVE, Aside, Running, read_reply, serving
 
 KILLS = 10 if os.environ.get("TESSERA_LONG") == "1" else 3
 
 
-def refused(folder: Path, *options: str, **env: str) -> str:
+def startup_error(directory: Path, *options: str, **env: str) -> str:
     """Start a service that must fail with exit code 1, and return its one-line error."""
     ended = subprocess.run(
-        [*SERVE, "--store", str(folder / "store.db"), *options],
+        [*SERVE, "--store", str(directory / "store.db"), *options],
         capture_output=True,
         text=True,
         timeout=30,
@@ -31,7 +31,7 @@ def refused(folder: Path, *options: str, **env: str) -> str:
     assert ended.returncode == 1
     assert ended.stdout == ""
     assert len(ended.stderr.splitlines()) == 1
-    assert not (folder / "store.db").exists()
+    assert not (directory / "store.db").exists()
     return ended.stderr
 
 
@@ -42,27 +42,27 @@ def refused(folder: Path, *options: str, **env: str) -> str:
     ("TESSERA_MAX_PENDING_CLAIMS", "0"), ("TESSERA_CLAIM_DEADLINE_SECONDS", "soon"),
     ("TESSERA_EDGE_SECRET", "short"),
 ])  # fmt: skip
-def test_a_wrong_setting_stops_the_start(tmp_path: Path, name: str, value: str) -> None:
+def test_an_invalid_setting_prevents_startup(tmp_path: Path, name: str, value: str) -> None:
     """An invalid setting is named in one line, without its value, before anything is opened."""
-    said = refused(tmp_path, **{name: value})
+    stderr = startup_error(tmp_path, **{name: value})
 
-    assert name in said
-    assert "Expected `" not in said or "got" not in said
-    assert len(value) < 3 or value not in said.removeprefix("error: invalid_request: ")
+    assert name in stderr
+    assert "Expected `" not in stderr or "got" not in stderr
+    assert len(value) < 3 or value not in stderr.removeprefix("error: invalid_request: ")
 
 
-def test_a_wrong_setting_says_what_is_right(tmp_path: Path) -> None:
+def test_an_invalid_setting_lists_the_valid_values(tmp_path: Path) -> None:
     """Errors list the valid choices or format and name the option as given. An HTTP store is rejected."""
-    assert "TESSERA_LOG: Must be one of text, json" in refused(tmp_path, TESSERA_LOG="xml")
-    assert "TESSERA_REAP_SECONDS: not a duration: seconds, or units such as" in refused(
+    assert "TESSERA_LOG: Must be one of text, json" in startup_error(tmp_path, TESSERA_LOG="xml")
+    assert "TESSERA_REAP_SECONDS: not a duration: seconds, or units such as" in startup_error(
         tmp_path, TESSERA_REAP_SECONDS="soon"
     )
     for text in ("*", "https://a.example/", "https://A.example", "a.example", "https://a.example:"):
-        said = refused(tmp_path, TESSERA_CORS_ORIGINS=f"https://b.example, {text}")
-        assert "TESSERA_CORS_ORIGINS: item 2: Expected an origin such as https://" in said
-        assert "regex" not in said
-    assert "without a port" in refused(tmp_path, TESSERA_MCP_HOSTS="a.example:80")
-    assert "run it on the service's machine" in refused(tmp_path, "--store", "http://127.0.0.1:8787")
+        stderr = startup_error(tmp_path, TESSERA_CORS_ORIGINS=f"https://b.example, {text}")
+        assert "TESSERA_CORS_ORIGINS: item 2: Expected an origin such as https://" in stderr
+        assert "regex" not in stderr
+    assert "without a port" in startup_error(tmp_path, TESSERA_MCP_HOSTS="a.example:80")
+    assert "run it on the service's machine" in startup_error(tmp_path, "--store", "http://127.0.0.1:8787")
     ended = subprocess.run(
         [*SERVE, "--port", "99999"], capture_output=True, text=True, timeout=30, check=False
     )
@@ -70,76 +70,78 @@ def test_a_wrong_setting_says_what_is_right(tmp_path: Path) -> None:
     assert "--port" in ended.stderr
 
 
-def test_an_open_address_needs_protection(tmp_path: Path) -> None:
+def test_a_non_loopback_address_needs_protection(tmp_path: Path) -> None:
     """A non-loopback address requires TLS, an edge secret or --insecure."""
-    assert "--insecure" in refused(tmp_path, "--host", "0.0.0.0")
+    assert "--insecure" in startup_error(tmp_path, "--host", "0.0.0.0")
     with serving(tmp_path, "--host", "0.0.0.0", "--insecure") as running:
         assert running.get("/healthz").status == 200
 
 
-def test_a_port_in_use_is_said(tmp_path: Path, service: Running) -> None:
+def test_a_port_in_use_is_reported(tmp_path: Path, service: Running) -> None:
     """A port in use gives a one-line error and creates no store."""
-    assert "cannot listen on" in refused(tmp_path, "--port", str(service.port))
-    taken = refused(tmp_path, "--port", "0", TESSERA_METRICS_PORT=str(service.port))
+    assert "cannot listen on" in startup_error(tmp_path, "--port", str(service.port))
+    taken = startup_error(tmp_path, "--port", "0", TESSERA_METRICS_PORT=str(service.port))
     assert "TESSERA_METRICS_PORT" in taken
     assert "cannot listen on" in taken
 
 
-def test_figures_want_a_port_of_their_own(tmp_path: Path) -> None:
+def test_the_metrics_port_must_differ_from_the_service_port(tmp_path: Path) -> None:
     """A metrics port equal to the service port gives a one-line error that names the setting."""
-    assert "TESSERA_METRICS_PORT" in refused(tmp_path, "--port", "9464", TESSERA_METRICS_PORT="9464")
+    assert "TESSERA_METRICS_PORT" in startup_error(tmp_path, "--port", "9464", TESSERA_METRICS_PORT="9464")
 
 
-def test_it_stops_in_order(own: Running) -> None:
+def test_sigterm_shuts_down_gracefully(own_service: Running) -> None:
     """On SIGTERM, claims get a retryable 503, other requests get one last response, and the exit code is
     0.
     """
-    own.queue("q")
-    own.enqueue("q", kind="other")
-    waiting = Aside(own.claim, "q", kinds=["k"], wait_seconds=30)
+    own_service.queue("q")
+    own_service.enqueue("q", kind="other")
+    waiting = Aside(own_service.claim, "q", kinds=["k"], wait_seconds=30)
     time.sleep(0.3)
-    look = f"GET /v1/counts HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {own.admin}\r\n\r\n".encode()
-    kept = own.raw(look)
-    assert reply_on(kept).status == 200
-    ended = Aside(own.stop)
-    refusal = waiting.result(5)
-    kept.sendall(look)
-    last = reply_on(kept)
+    query = (
+        f"GET /v1/counts HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {own_service.admin}\r\n\r\n".encode()
+    )
+    kept = own_service.raw(query)
+    assert read_reply(kept).status == 200
+    ended = Aside(own_service.stop)
+    error = waiting.result(5)
+    kept.sendall(query)
+    last = read_reply(kept)
     kept.close()
 
-    assert (refusal.status, refusal.code, refusal.json["definite"]) == (503, "unavailable", True)
-    assert int(refusal.headers["retry-after"]) >= 1
+    assert (error.status, error.code, error.json["definite"]) == (503, "unavailable", True)
+    assert int(error.headers["retry-after"]) >= 1
     assert (last.status, last.headers["connection"]) == (200, "close")
     assert ended.result() == 0
-    with tessera.open(str(own.store)) as store:
+    with tessera.open(str(own_service.store)) as store:
         assert store.counts(recount=True).agree
 
 
-def test_sigterm_under_load_leaves_no_request_without_an_answer(own: Running) -> None:
+def test_sigterm_under_load_drops_no_request(own_service: Running) -> None:
     """On SIGTERM under load, each request succeeds, fails retryably or is never read. Results are stored
     once.
     """
-    load = Load(own, clients=8)
+    load = Load(own_service, clients=8)
     load.start()
     load.reach(300)
-    assert own.stop() == 0
+    assert own_service.stop() == 0
     load.join()
 
     assert load.unexpected == []
-    load.check(own.store)
+    load.check(own_service.store)
 
 
-def test_kill_under_load_loses_and_doubles_nothing(tmp_path: Path) -> None:
+def test_sigkill_under_load_loses_and_duplicates_nothing(tmp_path: Path) -> None:
     """After repeated SIGKILLs under load, every acknowledged submit is stored once and all work finishes."""
     port = 0
-    for life in range(KILLS + 1):
-        with serving(tmp_path, port=port) as own:
-            port = own.port
-            load = Load(own, clients=8, tasks=(KILLS + 1) * 500 if life == 0 else 0)
+    for run_number in range(KILLS + 1):
+        with serving(tmp_path, port=port) as own_service:
+            port = own_service.port
+            load = Load(own_service, clients=8, tasks=(KILLS + 1) * 500 if run_number == 0 else 0)
             load.start()
             load.reach(200)
-            if life < KILLS:
-                own.stop(signal.SIGKILL)
+            if run_number < KILLS:
+                own_service.stop(signal.SIGKILL)
                 load.stop()
                 load.join()
                 load.remember(tmp_path)
@@ -148,10 +150,10 @@ def test_kill_under_load_loses_and_doubles_nothing(tmp_path: Path) -> None:
             load.join()
             load.remember(tmp_path)
             assert load.unexpected == []
-            load.check(own.store)
+            load.check(own_service.store)
 
 
-def test_the_first_claim_after_a_start_settles_first(tmp_path: Path) -> None:
+def test_the_first_claim_after_a_crash_expires_leases(tmp_path: Path) -> None:
     """After a crash, the first claim expires its queue's leases, and health reports the other queue's."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as store:
@@ -162,64 +164,64 @@ def test_the_first_claim_after_a_start_settles_first(tmp_path: Path) -> None:
             store.enqueue(queue=name, kind="k", brief={})
             assert store.claim(name, "before") is not None
     time.sleep(1.1)
-    with serving(tmp_path, TESSERA_REAP_SECONDS="60") as own:
-        lease = own.claim("q")
-        health = own.get("/v1/health").json
+    with serving(tmp_path, TESSERA_REAP_SECONDS="60") as own_service:
+        lease = own_service.claim("q")
+        health = own_service.get("/v1/health").json
         assert (lease.status, lease.json["fencing_token"], lease.json["failures"]) == (200, 2, 1)
-        assert own.claim("long").status == 204
+        assert own_service.claim("long").status == 204
         assert health["queues"]["other"]["expired_leases"] == 1
         assert health["reaper_last_run"] is None
 
 
-def test_the_reaper_runs_by_itself(tmp_path: Path) -> None:
+def test_the_reaper_runs_automatically(tmp_path: Path) -> None:
     """Leases expire without any claim, and health reports when the reaper last ran."""
-    with serving(tmp_path, TESSERA_REAP_SECONDS="0.2") as own:
-        own.queue("q", heartbeat_seconds=1, miss_limit=1)
-        task_id = own.enqueue("q")
-        own.claim("q")
+    with serving(tmp_path, TESSERA_REAP_SECONDS="0.2") as own_service:
+        own_service.queue("q", heartbeat_seconds=1, miss_limit=1)
+        task_id = own_service.enqueue("q")
+        own_service.claim("q")
         end = time.monotonic() + 10
-        while own.get(f"/v1/tasks/{task_id}").json["failures"] == 0:
+        while own_service.get(f"/v1/tasks/{task_id}").json["failures"] == 0:
             assert time.monotonic() < end
             time.sleep(0.05)
-        assert own.get("/v1/health").json["reaper_last_run"] is not None
+        assert own_service.get("/v1/health").json["reaper_last_run"] is not None
 
 
-def test_a_reaper_that_died_leaves_no_lock(tmp_path: Path) -> None:
+def test_a_killed_reaper_leaves_no_lock(tmp_path: Path) -> None:
     """A service killed while reaping finishes that work as soon as it restarts."""
     with tessera.open(str(tmp_path / "store.db")) as store:
         store.define_queue("q", heartbeat_seconds=1, miss_limit=1)
         task_id = store.enqueue(queue="q", kind="k", brief={})
         store.claim("q", "w")
-    with serving(tmp_path, TESSERA_REAP_SECONDS="0.2", TESSERA_CRASH_AT="settle.written") as own:
-        assert own.process.wait(15) == 137
-    with serving(tmp_path, TESSERA_REAP_SECONDS="0.2") as own:
+    with serving(tmp_path, TESSERA_REAP_SECONDS="0.2", TESSERA_CRASH_AT="settle.written") as own_service:
+        assert own_service.process.wait(15) == 137
+    with serving(tmp_path, TESSERA_REAP_SECONDS="0.2") as own_service:
         end = time.monotonic() + 10
-        while own.get(f"/v1/tasks/{task_id}").json["failures"] == 0:
+        while own_service.get(f"/v1/tasks/{task_id}").json["failures"] == 0:
             assert time.monotonic() < end
             time.sleep(0.05)
 
 
-def test_the_log_is_json_when_asked(tmp_path: Path) -> None:
+def test_the_json_log_format(tmp_path: Path) -> None:
     """Each JSON log line has a timestamp. Request lines also have an id, route and status."""
-    with serving(tmp_path, TESSERA_LOG="json") as own:
-        own.get("/v1/queues")
-        own.get("/v1/queues", key=None)
-        own.stop()
-        lines = [json.loads(line) for line in own.log.read_text().splitlines()]
+    with serving(tmp_path, TESSERA_LOG="json") as own_service:
+        own_service.get("/v1/queues")
+        own_service.get("/v1/queues", key=None)
+        own_service.stop()
+        lines = [json.loads(line) for line in own_service.log.read_text().splitlines()]
 
-    asked = [line for line in lines if line.get("route") == "/v1/queues"]
-    assert [(line["status"], line["code"]) for line in asked] == [(200, None), (401, "unauthorized")]
+    request_lines = [line for line in lines if line.get("route") == "/v1/queues"]
+    assert [(line["status"], line["code"]) for line in request_lines] == [(200, None), (401, "unauthorized")]
     assert all(line["at"].endswith("Z") for line in lines)
 
 
-def test_a_connection_may_carry_many_requests_at_once(service: Running) -> None:
+def test_pipelined_responses_are_in_order(service: Running) -> None:
     """Pipelined requests are answered in order."""
     key = f"authorization: Bearer {service.admin}"
     pair = f"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\nGET /v1/queues HTTP/1.1\r\nhost: h\r\n{key}\r\n\r\n"
     last = "GET /nothing HTTP/1.1\r\nhost: h\r\nconnection: close\r\n\r\n"
     text = b""
-    with service.raw((pair * 20 + last).encode()) as bare:
-        while data := bare.recv(65_536):
+    with service.raw((pair * 20 + last).encode()) as sock:
+        while data := sock.recv(65_536):
             text += data
 
     assert text.count(b"HTTP/1.1 200 OK") == 40

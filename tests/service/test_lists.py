@@ -6,19 +6,19 @@ from urllib.parse import urlencode
 
 import pytest
 
+from tests.service.operation_data import ROWS, OperationData, path_and_fields
 from tests.service.running import Running
-from tests.service.stage import ROWS, Stage, place
 
 
 @pytest.mark.parametrize(
     "name", [name for name, row in ROWS.items() if row.reads and "after" in row.ask.__struct_fields__]
 )
-def test_an_empty_after_is_the_start(service: Running, name: str) -> None:
+def test_an_empty_after_is_the_same_as_omitting_it(service: Running, name: str) -> None:
     """An empty `after` is the same as omitting it."""
     row = ROWS[name]
-    path, fields = place(Stage(service), row)
+    path, fields = path_and_fields(OperationData(service), row)
     if row.flag is not None:
         fields[row.flag] = "true"
-    whole, again = (service.get(f"{path}?{urlencode({**fields, **more})}") for more in ({}, {"after": ""}))
+    whole, again = (service.get(f"{path}?{urlencode({**fields, **extra})}") for extra in ({}, {"after": ""}))
     assert (whole.status, again.status) == (200, 200)
-    assert {**again.json, "as_of": None} == {**whole.json, "as_of": None}  # when it was looked at
+    assert {**again.json, "as_of": None} == {**whole.json, "as_of": None}  # `as_of` is the query time

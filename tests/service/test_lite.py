@@ -13,7 +13,7 @@ from tessera.lite.models import Claimed
 from tessera.testing import World
 from tests.lite.workspace_helpers import SECRETS, Steps, furnish, next_of, put
 from tests.service import tools
-from tests.service.pages.browsing import Visitor
+from tests.service.pages.ui_client import UiClient
 from tests.service.running import Reply, Running, serving
 
 CLAIM = {"agent_id": "agt_ann", "idempotency_key": "once"}
@@ -34,7 +34,7 @@ def keys(service: Running) -> dict[str, str]:
     return {"plain": service.key(scopes=["store"]), "admin": service.admin, **agents}
 
 
-def said(reply: Reply, *names: str) -> tuple[int, dict[str, str], bytes]:
+def normalized(reply: Reply, *names: str) -> tuple[int, dict[str, str], bytes]:
     """Return a response without the requested names and the parts that vary between responses."""
     body, headers = reply.body, dict(reply.headers)
     for name in names:
@@ -44,7 +44,7 @@ def said(reply: Reply, *names: str) -> tuple[int, dict[str, str], bytes]:
     return reply.status, headers, body
 
 
-def test_claim_next_as_the_contract_has_it(service: Running, keys: dict[str, str]) -> None:
+def test_claim_next_has_exactly_the_specified_fields(service: Running, keys: dict[str, str]) -> None:
     """The requests and responses of claim-next and the direct claim have exactly the specified fields."""
     reply = service.post("/v1/queues/drafts/claim-next", {**CLAIM, "lease_seconds": 60}, key=keys["ws_a"])
     won = reply.json
@@ -80,7 +80,7 @@ def test_claim_next_as_the_contract_has_it(service: Running, keys: dict[str, str
     assert lacking == {**refused, "reason": "unauthorized_scope"}
 
 
-def test_the_client_reads_every_answer(service: Running, keys: dict[str, str]) -> None:
+def test_the_client_decodes_every_response(service: Running, keys: dict[str, str]) -> None:
     """The library returns the same models over HTTP as on a local store."""
     with Client(f"http://127.0.0.1:{service.port}", keys["ws_b"]) as store:
         won = store.claim_next("letters", "agt_ann", "c1")
@@ -89,7 +89,7 @@ def test_the_client_reads_every_answer(service: Running, keys: dict[str, str]) -
         assert store.claim_next("letters", "agt_ann", "c1") == won
         assert store.claim_next("letters", "agt_ann", "c1", lease_seconds=1).status == "rejected"
         assert store.claim_task(won.task_id, "agt_bob", "c2").status == "missed"
-        assert [one.claim_id for one in store.claims().claims] == [won.claim_id]
+        assert [claim.claim_id for claim in store.claims().claims] == [won.claim_id]
         assert store.workspace("ws_b").queues == ["letters"]
 
 
@@ -113,57 +113,57 @@ PATHS: list[tuple[str, str, Any]] = [
 
 
 @pytest.mark.parametrize(("method", "path", "body"), PATHS)
-def test_doors_do_not_know(
+def test_http_hides_other_workspaces(
     service: Running, keys: dict[str, str], method: str, path: str, body: dict[str, Any] | None
 ) -> None:
     """Another workspace's data gets exactly the same response as data that does not exist."""
     for side in ("plain", "ws_b"):
-        answers = []
+        responses = []
         for queue, task in (("drafts", "ws_a-1"), ("nosuch", "none-1")):
             names = {"{queue}": queue, "{task}": task}
             filled = body and {name: names.get(str(value), value) for name, value in body.items()}
             where = path.format(queue=queue, task=task)
-            answers.append(said(service.call(method, where, filled, key=keys[side]), queue, task))
-        assert answers[0] == answers[1]
+            responses.append(normalized(service.call(method, where, filled, key=keys[side]), queue, task))
+        assert responses[0] == responses[1]
 
 
-def test_looks_without_a_key(service: Running, keys: dict[str, str]) -> None:
+def test_keyless_routes_hide_workspaces(service: Running, keys: dict[str, str]) -> None:
     """Health and the board, which need no key, hide workspaces. The admin page shows them."""
     assert list(service.get("/v1/health", key=None).json["queues"]) == ["plain"]
     with_key = service.get("/v1/counts", key=keys["admin"]).json["queues"]
     assert sorted(with_key) == ["drafts", "letters", "plain"]
     assert list(service.get("/v1/counts?recount=true", key=keys["plain"]).json["recount"]) == ["plain"]
-    visitor = Visitor(service)
-    board = visitor.http.get("/board").text
-    visitor.close()
+    ui = UiClient(service)
+    board = ui.http.get("/board").text
+    ui.close()
     assert "plain" in board
     assert "drafts" not in board
     assert "letters" not in board
 
 
-def test_tools_do_not_know(service: Running, keys: dict[str, str]) -> None:
+def test_mcp_hides_other_workspaces(service: Running, keys: dict[str, str]) -> None:
     """Over MCP, an ordinary key sees no workspace, and an agent's key sees only its own."""
     listed = tools.good(tools.call(service, "queues", key=keys["plain"]))["queues"]
-    assert [one["name"] for one in listed] == ["plain"]
+    assert [queue["name"] for queue in listed] == ["plain"]
     listed = tools.good(tools.call(service, "queues", key=keys["ws_a"]))["queues"]
-    assert [one["name"] for one in listed] == ["drafts"]
+    assert [queue["name"] for queue in listed] == ["drafts"]
     problems = [
         tools.refused(tools.call(service, "claim", key=keys["plain"], queue=queue, worker="w"))
         for queue in ("drafts", "nosuch")
     ]
-    assert [one["code"] for one in problems] == ["not_found", "not_found"]
-    refusal = tools.refused(tools.call(service, "claim", key=keys["ws_a"], queue="drafts", worker="w"))
-    assert refusal["code"] == "forbidden"
+    assert [problem["code"] for problem in problems] == ["not_found", "not_found"]
+    error = tools.refused(tools.call(service, "claim", key=keys["ws_a"], queue="drafts", worker="w"))
+    assert error["code"] == "forbidden"
 
 
 @pytest.mark.parametrize("path", ["/v1/events", "/v1/events?follow=true", "/metrics"])
-def test_what_tells_of_everything_is_for_admins(service: Running, keys: dict[str, str], path: str) -> None:
+def test_events_and_metrics_require_an_admin_key(service: Running, keys: dict[str, str], path: str) -> None:
     """The event log and metrics are denied to ordinary keys and workspace keys."""
     for side in ("plain", "ws_a", "ws_b"):
         assert service.get(path, key=keys[side]).code == "scope_denied"
 
 
-def test_pages_do_not_know(service: Running, keys: dict[str, str]) -> None:
+def test_the_web_ui_hides_other_workspaces(service: Running, keys: dict[str, str]) -> None:
     """A signed-in user sees only parked tasks from their own workspace."""
     lease = service.post(
         "/v1/queues/letters/claim-next", {"agent_id": "agt_ann", "idempotency_key": "park"}, key=keys["ws_b"]
@@ -171,17 +171,17 @@ def test_pages_do_not_know(service: Running, keys: dict[str, str]) -> None:
     held = {name: lease[name] for name in ("task_id", "fencing_token")}
     assert service.post("/v1/tasks/park", {**held, "reason": "may I?"}, key=keys["ws_b"]).status == 200
     other = service.key(scopes=["agent:runtime"], workspace_id="ws_b")
-    for key, sees in ((keys["plain"], False), (keys["ws_a"], False), (other, True)):
-        visitor = Visitor(service)
-        visitor.sign_in(key)
-        assert (lease["task_id"] in visitor.http.get("/work").text) is sees
-        answers = [visitor.http.get(f"/work/tasks/{name}") for name in (lease["task_id"], "none-1")]
-        visitor.close()
-        assert [one.status_code for one in answers] == [200 if sees else 404, 404]
-        assert (answers[0].text.replace(lease["task_id"], "none-1") == answers[1].text) is not sees
+    for key, is_visible in ((keys["plain"], False), (keys["ws_a"], False), (other, True)):
+        ui = UiClient(service)
+        ui.sign_in(key)
+        assert (lease["task_id"] in ui.http.get("/work").text) is is_visible
+        responses = [ui.http.get(f"/work/tasks/{name}") for name in (lease["task_id"], "none-1")]
+        ui.close()
+        assert [response.status_code for response in responses] == [200 if is_visible else 404, 404]
+        assert (responses[0].text.replace(lease["task_id"], "none-1") == responses[1].text) is not is_visible
 
 
-def test_recall_does_not_know(service: Running, keys: dict[str, str]) -> None:
+def test_recall_hides_workspaces(service: Running, keys: dict[str, str]) -> None:
     """An agent's key cannot use recall, and an ordinary key cannot recall a workspace's dead task."""
     with tessera.open(str(service.store)) as store:
         store.define_queue("letters", max_attempts=1)
@@ -191,13 +191,13 @@ def test_recall_does_not_know(service: Running, keys: dict[str, str]) -> None:
         store.submit(lease.task_id, lease.fencing_token, None, "die", ok=False)
         assert store.task("ws_b-dead").state == "dead"
     for path in ("/v1/reflexes", "/v1/nouns"):
-        asked = f"{path}?query=wind%20the%20tower%20clock"
-        assert service.get(asked, key=keys["ws_a"]).code == "forbidden"
-        found = service.get(asked, key=keys["plain"])
+        url = f"{path}?query=wind%20the%20tower%20clock"
+        assert service.get(url, key=keys["ws_a"]).code == "forbidden"
+        found = service.get(url, key=keys["plain"])
         assert (found.status, b"ws_b-dead" in found.body) == (200, False)
 
 
-def test_a_service_finishes_what_was_left(tmp_path: Any) -> None:
+def test_a_service_completes_an_abandoned_claim(tmp_path: Any) -> None:
     """A winning claim abandoned by a crashed process gets its lease soon after a service starts."""
     world = World(now_us=int((time.time() - 300) * 1_000_000))
     with tessera.open(str(tmp_path / "store.db"), runtime=world.runtime()) as store:
@@ -212,7 +212,7 @@ def test_a_service_finishes_what_was_left(tmp_path: Any) -> None:
         assert reply.json["tasks"][0]["worker"] == "agt_ann"
 
 
-def test_logs_hold_no_secret(service: Running, keys: dict[str, str]) -> None:
+def test_logs_contain_no_secrets(service: Running, keys: dict[str, str]) -> None:
     """Neither keys nor task content appear in the service log or in error responses."""
     log = service.log.read_text()
     for secret in (*keys.values(), *SECRETS):

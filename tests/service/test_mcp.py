@@ -43,9 +43,9 @@ def test_h04_a_client_lists_claims_and_submits(service: Running, mode: str, head
         if mode == HANDSHAKE:
             with pytest.warns(MCPDeprecationWarning):
                 await client.send_ping()
-        if mode != STATELESS:  # a client that is told the revision does not ask who it talks to
+        if mode != STATELESS:  # a stateless client does not request the server info
             assert "claim" in str(client.instructions)
-        assert queue in [one["name"] for one in good(await client.call_tool("queues", {}))["queues"]]
+        assert queue in [queue["name"] for queue in good(await client.call_tool("queues", {}))["queues"]]
         lease = good(await client.call_tool("claim", {"queue": queue, "worker": "w"}))["lease"]
         assert (lease["task_id"], lease["brief"]) == (task_id, {"do": "it"})
         kept = good(await client.call_tool("heartbeat", of(lease)))
@@ -72,18 +72,18 @@ def test_work_is_split_parked_and_resumed(service: Running, mode: str) -> None:
         assert made == {"children": [child["task_id"]]}
         await run("submit", **of(child, output="part", idempotency_key=child["task_id"]))
         parent = (await run("claim", queue=f"parts-{mode}", worker="w"))["lease"]
-        assert [one["output"] for one in parent["children"]] == ["part"]
+        assert [child["output"] for child in parent["children"]] == ["part"]
         assert (await run("park", **of(parent, reason="may I?")))["wait_reason"] == "input"
 
     talk(service, act, mode)
     other = service.key(effect_classes=["read"])
     assert good(call(service, "resume", mode=mode, key=other, task_id=lease["task_id"], input="do"))
     again = good(call(service, "claim", mode=mode, queue=f"parts-{mode}", worker="w"))["lease"]
-    assert [one["input"] for one in again["inputs"]] == ["do"]
+    assert [entry["input"] for entry in again["inputs"]] == ["do"]
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_h06_an_empty_claim_is_an_answer(service: Running, mode: str) -> None:
+def test_h06_an_empty_claim_is_not_an_error(service: Running, mode: str) -> None:
     """H06: an empty claim returns a null lease and a retry delay, not an error."""
     service.queue("nothing")
     assert good(call(service, "claim", mode=mode, queue="nothing", worker="w")) == {
@@ -93,19 +93,19 @@ def test_h06_an_empty_claim_is_an_answer(service: Running, mode: str) -> None:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_an_idle_agent_waits_inside_one_call(service: Running, mode: str) -> None:
+def test_a_waiting_claim_returns_when_a_task_arrives(service: Running, mode: str) -> None:
     """A claim with `wait_seconds` returns as soon as a task arrives."""
     queue = service.queue(f"idle-{mode}")
     start = time.monotonic()
-    aside = Aside(call, service, "claim", mode=mode, queue=queue, worker="w", wait_seconds=25)
+    background_call = Aside(call, service, "claim", mode=mode, queue=queue, worker="w", wait_seconds=25)
     time.sleep(0.2)
     task_id = service.enqueue(queue)
-    assert good(aside.result())["lease"]["task_id"] == task_id
+    assert good(background_call.result())["lease"]["task_id"] == task_id
     assert time.monotonic() - start < 20
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_a_lost_answer_costs_nothing(service: Running, mode: str) -> None:
+def test_a_retried_claim_returns_the_same_lease(service: Running, mode: str) -> None:
     """The same idempotency key returns the same lease and counts one attempt."""
     queue = service.queue(f"lost-{mode}")
     service.enqueue(queue)
@@ -115,7 +115,7 @@ def test_a_lost_answer_costs_nothing(service: Running, mode: str) -> None:
     assert again["attempts"] == 1
 
 
-def test_h02_a_client_that_gives_up_in_the_middle_may_try_again(service: Running) -> None:
+def test_h02_a_cancelled_submit_can_be_retried(service: Running) -> None:
     """H02: a submit cancelled while the store is locked is stored at most once, and its retry succeeds."""
     lease = hold(service, "locked")
     ended = of(lease, output=1, idempotency_key="mine")
@@ -139,7 +139,7 @@ def test_h02_a_client_that_gives_up_in_the_middle_may_try_again(service: Running
         assert len(store.results(lease["task_id"])) == 1
 
 
-def test_who_hangs_up_while_waiting_claims_nothing(service: Running) -> None:
+def test_a_disconnected_waiter_claims_nothing(service: Running) -> None:
     """A task that arrives after a waiting client disconnects stays ready."""
     queue = service.queue("gone")
 
@@ -150,7 +150,7 @@ def test_who_hangs_up_while_waiting_claims_nothing(service: Running) -> None:
 
     talk(service, act)
     service.enqueue(queue)
-    time.sleep(0.3)  # in which a claim that still waited would take it
+    time.sleep(0.3)  # time for a claim that is still waiting to take the task
     assert service.get("/v1/counts").json["queues"][queue]["ready"] == 1
 
 
@@ -170,13 +170,13 @@ def test_a_cancelled_claim_leases_nothing(service: Running, path: str) -> None:
     }
     cancel = {"jsonrpc": "2.0", "method": "notifications/cancelled", "params": {"requestId": 77}}
     start = time.monotonic()
-    aside = Aside(service.post, path, claim, key=key)
-    time.sleep(0.5)  # until it waits
+    background_call = Aside(service.post, path, claim, key=key)
+    time.sleep(0.5)  # let the claim start waiting
     assert service.post(path, cancel, key=service.key()).status == 202
     time.sleep(0.2)
-    assert aside.is_alive()
+    assert background_call.is_alive()
     assert service.post(path, cancel, key=key).status == 202
-    assert aside.result().json["result"]["structuredContent"]["lease"] is None
+    assert background_call.result().json["result"]["structuredContent"]["lease"] is None
     assert time.monotonic() - start < 15
     service.enqueue(queue)
     time.sleep(0.2)
@@ -206,15 +206,18 @@ def test_eight_clients_share_two_hundred_tasks(service: Running) -> None:
     assert service.get("/v1/counts?recount=true").json["agree"]
 
 
-def test_each_request_has_the_rights_of_its_own_key(service: Running) -> None:
+def test_each_request_uses_its_own_keys_permissions(service: Running) -> None:
     """Two concurrent keys can each claim only from their own queue."""
     names = [service.queue("mine-a"), service.queue("mine-b")]
     keys = [service.key(queues=[name]) for name in names]
 
-    async def act(own: str, other: str, key: str) -> None:
+    async def act(own_service: str, other: str, key: str) -> None:
         async def calls(client: Client) -> None:
             for _ in range(20):
-                assert good(await client.call_tool("claim", {"queue": own, "worker": "w"}))["lease"] is None
+                assert (
+                    good(await client.call_tool("claim", {"queue": own_service, "worker": "w"}))["lease"]
+                    is None
+                )
                 denied = refused(await client.call_tool("claim", {"queue": other, "worker": "w"}))
                 assert denied["code"] == "forbidden"
 
@@ -226,7 +229,7 @@ def test_each_request_has_the_rights_of_its_own_key(service: Running) -> None:
     asyncio.run(both())
 
 
-def test_the_list_is_small(service: Running) -> None:
+def test_the_tool_list_fits_its_token_budget(service: Running) -> None:
     """The seven tools take under 2,000 tokens, or under 4,000 with their output schemas."""
     tools = post(service, "tools/list").json["result"]["tools"]
     whole = len(json.dumps(tools, separators=(",", ":")))
@@ -236,7 +239,7 @@ def test_the_list_is_small(service: Running) -> None:
     assert all(tool["description"] and tool["title"] for tool in tools)
 
 
-def test_a_turn_is_small(service: Running) -> None:
+def test_a_claim_and_submit_fit_their_token_budget(service: Running) -> None:
     """One claim and one submit take under 600 tokens, excluding brief and output."""
     lease = hold(service, "small")
     claimed = call(service, "claim", queue="small", worker="w")
@@ -246,7 +249,7 @@ def test_a_turn_is_small(service: Running) -> None:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_a_brief_that_nests_deeper_than_the_protocol_is_read_in_the_text(service: Running, mode: str) -> None:
+def test_a_deeply_nested_brief_is_returned_as_text(service: Running, mode: str) -> None:
     """A brief nested 450 levels deep is returned in full, and the lease is not lost."""
     deep = json.loads('{"a":' * 450 + "1" + "}" * 450)
     service.enqueue(service.queue(f"deep-{mode}"), brief=deep)
@@ -255,7 +258,7 @@ def test_a_brief_that_nests_deeper_than_the_protocol_is_read_in_the_text(service
     assert json.loads(result.content[0].text)["lease"]["brief"] == deep
 
 
-def test_the_wide_set_hands_out_work(tmp_path: Any) -> None:
+def test_the_full_tool_set_can_manage_tasks(tmp_path: Any) -> None:
     """TESSERA_MCP_TOOLS=all adds tools to enqueue, read, wait, cancel, and use records and feeds."""
     with serving(tmp_path, TESSERA_MCP_TOOLS="all") as service:
         service.queue("wide")
@@ -272,26 +275,28 @@ def test_the_wide_set_hands_out_work(tmp_path: Any) -> None:
             lease = (await run("claim", queue="wide", worker="w"))["lease"]
             await run("submit", **of(lease, output="o", idempotency_key="i"))
             assert (await run("task", task_id=made[0], wait=25))["state"] == "done"
-            assert [one["output"] for one in (await run("results", task_id=made[0]))["results"]] == ["o"]
-            given_back = (await run("claim", queue="wide", worker="w"))["lease"]
-            assert (await run("release", **of(given_back)))["state"] == "ready"
+            assert [result["output"] for result in (await run("results", task_id=made[0]))["results"]] == [
+                "o"
+            ]
+            released = (await run("claim", queue="wide", worker="w"))["lease"]
+            assert (await run("release", **of(released)))["state"] == "ready"
             assert (await run("cancel", task_id=made[2], reason="late"))["state"] == "cancelled"
             task = {"queue": "wide", "kind": "k", "brief": {}}
             await run("define_schedule", name="nightly", task=task, cron="0 3 * * *")
-            assert [one["task"] for one in (await run("schedules"))["schedules"]] == [task]
+            assert [schedule["task"] for schedule in (await run("schedules"))["schedules"]] == [task]
             assert (await run("put_record", store="notes", key="a", value=1))["version"] == 1
             assert (await run("get_record", store="notes", key="a"))["value"] == 1
             assert len((await run("list_records", store="notes"))["records"]) == 1
             assert len((await run("record_history", store="notes", key="a"))["versions"]) == 1
             found = (await run("search_nouns", query="notes a", store="notes"))["nouns"]
-            assert [one["ref"] for one in found] == ["notes/a"]
+            assert [hit["ref"] for hit in found] == ["notes/a"]
             assert (await run("noun", place="notes", key="a"))["version"] == 1
             assert (await run("read_noun", place="notes", key="a"))["text"] == "1"
             reflex = {"trigger": "tidy up", "step": {"run": "make tidy"}}
             await run("put_record", store="tessera.reflexes", key="tidy", value=reflex)
             assert (await run("match_reflex", query="tidy up"))["matches"][0]["step"] == {"run": "make tidy"}
             assert (await run("publish_feed", feed="news", payload=[1]))["cursor"] == 1
-            assert [one["payload"] for one in (await run("poll_feed", feed="news"))["items"]] == [[1]]
-            assert [one["feed"] for one in (await run("feeds"))["feeds"]] == ["news"]
+            assert [item["payload"] for item in (await run("poll_feed", feed="news"))["items"]] == [[1]]
+            assert [feed["feed"] for feed in (await run("feeds"))["feeds"]] == ["news"]
 
         talk(service, act, STATELESS)

@@ -20,11 +20,11 @@ from tests.service.test_waiting import eventually
 from tests.service.tools import ACCEPT, MODES, call, good, hold, of, post, refused, talk
 
 ANSWER = b'{"jsonrpc": "2.0", "id": 1, "result": {}}'
-NOT_YOURS = {"task_id": "t_none", "fencing_token": 1}
+NO_LEASE = {"task_id": "t_none", "fencing_token": 1}
 
 
 @pytest.fixture(scope="module")
-def listing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def cors_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     """Run a service with one allowed origin and one allowed host name."""
     listed = {"TESSERA_CORS_ORIGINS": "https://listed.example", "TESSERA_MCP_HOSTS": "named.example"}
     with serving(tmp_path_factory.mktemp("listing"), **listed) as running:
@@ -37,15 +37,15 @@ def listing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     [
         ("queues", {"x": 1}), ("claim", {"queue": "q", "worker": "w", "x": 1}), ("claim", {"queue": "q"}),
         ("claim", {"queue": "q", "worker": "w", "wait_seconds": 26}), ("claim", {"queue": 7, "worker": "w"}),
-        ("heartbeat", {**NOT_YOURS, "x": 1}), ("submit", NOT_YOURS), ("split", {**NOT_YOURS, "children": []}),
-        ("split", {**NOT_YOURS, "children": [{"brief": {}, "x": 1}]}), ("park", NOT_YOURS),
-        ("resume", {"task_id": "t_none"}), ("submit", {**NOT_YOURS, "idempotency_key": "a\r\nb"}),
-        ("submit", {**NOT_YOURS, "idempotency_key": ""}),
-        ("submit", {**NOT_YOURS, "idempotency_key": "k" * 256}),
-        ("submit", {**NOT_YOURS, "idempotency_key": "k", "output": 2**60}),
+        ("heartbeat", {**NO_LEASE, "x": 1}), ("submit", NO_LEASE), ("split", {**NO_LEASE, "children": []}),
+        ("split", {**NO_LEASE, "children": [{"brief": {}, "x": 1}]}), ("park", NO_LEASE),
+        ("resume", {"task_id": "t_none"}), ("submit", {**NO_LEASE, "idempotency_key": "a\r\nb"}),
+        ("submit", {**NO_LEASE, "idempotency_key": ""}),
+        ("submit", {**NO_LEASE, "idempotency_key": "k" * 256}),
+        ("submit", {**NO_LEASE, "idempotency_key": "k", "output": 2**60}),
     ],
 )  # fmt: skip
-def test_h06_wrong_arguments_are_invalid(
+def test_h06_invalid_arguments_are_rejected(
     service: Running, mode: str, tool: str, given: dict[str, Any]
 ) -> None:
     """H06: unknown, missing, invalid and oversized arguments give `invalid_request` in every tool."""
@@ -53,27 +53,29 @@ def test_h06_wrong_arguments_are_invalid(
     assert (problem["code"], problem["status"], problem["definite"]) == ("invalid_request", 400, True)
 
 
-def test_what_was_sent_is_not_repeated(service: Running) -> None:
+def test_errors_do_not_echo_arguments(service: Running) -> None:
     """Neither tool errors nor protocol errors echo a submitted value."""
-    odd = "sesame-9f3"
+    marker = "sesame-9f3"
     replies = [
-        post(service, "tools/call", {"name": "claim", "arguments": {"queue": odd + " ", "worker": "w"}}),
-        post(service, "tools/call", {"name": "claim", "arguments": {"queue": "q", "effect_classes": [odd]}}),
-        post(service, "tools/call", {"name": odd, "arguments": {}}),
-        post(service, "tools/call", {"name": [odd]}),
-        post(service, "tools/list", {"cursor": {odd: 1}}),
-        post(service, "initialize", {"protocolVersion": {odd: odd}}),
-        service.post("/mcp", {"jsonrpc": "2.0", "id": {odd: odd}, "method": odd}, headers=ACCEPT),
-        service.post("/mcp", b'{"jsonrpc": "' + odd.encode(), headers=ACCEPT),
+        post(service, "tools/call", {"name": "claim", "arguments": {"queue": marker + " ", "worker": "w"}}),
+        post(
+            service, "tools/call", {"name": "claim", "arguments": {"queue": "q", "effect_classes": [marker]}}
+        ),
+        post(service, "tools/call", {"name": marker, "arguments": {}}),
+        post(service, "tools/call", {"name": [marker]}),
+        post(service, "tools/list", {"cursor": {marker: 1}}),
+        post(service, "initialize", {"protocolVersion": {marker: marker}}),
+        service.post("/mcp", {"jsonrpc": "2.0", "id": {marker: marker}, "method": marker}, headers=ACCEPT),
+        service.post("/mcp", b'{"jsonrpc": "' + marker.encode(), headers=ACCEPT),
     ]
     assert [reply.status for reply in replies] == [200, 200, 200, 200, 200, 200, 400, 400]
-    assert [reply.body for reply in replies if odd.encode() in reply.body] == []
+    assert [reply.body for reply in replies if marker.encode() in reply.body] == []
 
 
 @pytest.mark.parametrize("tool", ["heartbeat", "submit", "split", "park", "resume"])
 def test_an_unknown_task_is_not_found(service: Running, tool: str) -> None:
     """Every task tool gives `not_found` for a missing task."""
-    assert refused(call(service, tool, **_given(tool, NOT_YOURS)))["code"] == "not_found"
+    assert refused(call(service, tool, **_lease_arguments(tool, NO_LEASE)))["code"] == "not_found"
 
 
 @pytest.mark.parametrize("tool", ["heartbeat", "submit", "split", "park"])
@@ -81,7 +83,7 @@ def test_an_old_lease_is_stale(service: Running, tool: str) -> None:
     """An old fencing token gives `stale_lease` with advice to stop, and changes nothing."""
     lease = hold(service, f"stale-{tool}")
     old = {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"] + 1}
-    problem = refused(call(service, tool, **_given(tool, old)))
+    problem = refused(call(service, tool, **_lease_arguments(tool, old)))
     assert problem["code"] == "stale_lease"
     assert "Stop" in problem["next"]
     assert service.get("/v1/counts").json["queues"][f"stale-{tool}"]["leased"] == 1
@@ -92,10 +94,12 @@ def test_a_lease_of_another_key_is_denied(service: Running, tool: str) -> None:
     """Using a lease with a key that did not claim it gives `scope_denied`."""
     lease = hold(service, f"theirs-{tool}")
     key = service.key()
-    assert refused(call(service, tool, key=key, **_given(tool, of(lease))))["code"] == "scope_denied"
+    assert (
+        refused(call(service, tool, key=key, **_lease_arguments(tool, of(lease))))["code"] == "scope_denied"
+    )
 
 
-def test_tools_say_what_a_key_does_not_cover(service: Running) -> None:
+def test_tools_report_missing_permissions(service: Running) -> None:
     """In claim and resume, another queue gives `forbidden` and a missing effect class `scope_denied`."""
     holder = service.key()
     lease = hold(service, "covered", holder)
@@ -104,12 +108,13 @@ def test_tools_say_what_a_key_does_not_cover(service: Running) -> None:
     assert refused(call(service, "claim", key=elsewhere, queue="covered", worker="w"))["code"] == "forbidden"
     answer = {"task_id": lease["task_id"], "input": 1}
     assert refused(call(service, "resume", key=elsewhere, **answer))["code"] == "forbidden"
-    assert refused(call(service, "resume", key=holder, **answer))["code"] == "forbidden"  # its own park
+    # this key parked the task
+    assert refused(call(service, "resume", key=holder, **answer))["code"] == "forbidden"
     claimed = call(service, "claim", key=elsewhere, queue="elsewhere", worker="w", effect_classes=["public"])
     assert refused(claimed)["code"] == "scope_denied"
 
 
-def test_tools_say_what_is_past(service: Running) -> None:
+def test_tools_report_state_and_idempotency_conflicts(service: Running) -> None:
     """Resuming a task that is not parked gives `invalid_state`. Reusing an idempotency key is a conflict."""
     first, second = hold(service, "past-1"), hold(service, "past-2")
     other = service.key()
@@ -121,7 +126,7 @@ def test_tools_say_what_is_past(service: Running) -> None:
     assert first["task_id"] not in json.dumps(conflict)
 
 
-def test_a_quota_says_when_to_come_back(tmp_path: Path) -> None:
+def test_a_rate_limited_claim_gets_a_retry_delay(tmp_path: Path) -> None:
     """A claim over the rate limit gives `rate_limited` with a retry delay."""
     with serving(tmp_path, TESSERA_CLAIMS_PER_MINUTE="1") as service:
         service.queue("q")
@@ -131,26 +136,26 @@ def test_a_quota_says_when_to_come_back(tmp_path: Path) -> None:
         assert problem["retry_after_seconds"] > 0
 
 
-def test_a_stopping_service_lets_go_of_who_waits(own: Running) -> None:
+def test_shutdown_ends_waiting_claims(own_service: Running) -> None:
     """A waiting claim gets `unavailable` at shutdown, and the service exits cleanly."""
-    own.queue("q")
+    own_service.queue("q")
     params = {"name": "claim", "arguments": {"queue": "q", "worker": "w", "wait_seconds": 25}}
-    post(own, "tools/list")
-    aside = Aside(post, own, "tools/call", params)
-    time.sleep(0.5)  # until it waits
-    assert own.stop() == 0
-    reply = aside.result()
+    post(own_service, "tools/list")
+    background_call = Aside(post, own_service, "tools/call", params)
+    time.sleep(0.5)  # let the claim start waiting
+    assert own_service.stop() == 0
+    reply = background_call.result()
     assert json.loads(reply.json["result"]["content"][0]["text"])["code"] == "unavailable"
 
 
 @pytest.mark.parametrize("method", ["GET", "DELETE", "PUT", "HEAD"])
-def test_only_post_is_answered(service: Running, method: str) -> None:
+def test_only_post_is_allowed(service: Running, method: str) -> None:
     """`/mcp` has no streams or sessions, so other methods give 405 and name POST."""
     reply = service.call(method, "/mcp")
     assert (reply.status, reply.headers["allow"]) == (405, "POST, OPTIONS")
 
 
-def test_no_key_no_answer(service: Running) -> None:
+def test_a_valid_key_is_required(service: Running) -> None:
     """A missing, invalid or revoked key, or one in the query, gives 401."""
     assert post(service, "tools/list", key="wrong").code == "unauthorized"
     assert service.post("/mcp", {}, key=None).code == "unauthorized"
@@ -165,26 +170,26 @@ def test_no_key_no_answer(service: Running) -> None:
     assert post(service, "tools/list", key=issued.key).code == "unauthorized"
 
 
-def test_bodies_are_what_they_should_be(service: Running) -> None:
+def test_unsupported_bodies_are_rejected(service: Running) -> None:
     """Other media types, compression, batches, responses and garbage are rejected. Notifications are
     accepted.
     """
-    said = ACCEPT | {"content-type": "application/json"}
+    headers = ACCEPT | {"content-type": "application/json"}
     assert service.post("/mcp", b"{}", headers={"content-type": "text/plain"}).status == 415
-    assert service.post("/mcp", b"{}", headers=said | {"content-encoding": "gzip"}).status == 415
+    assert service.post("/mcp", b"{}", headers=headers | {"content-encoding": "gzip"}).status == 415
     assert service.post("/mcp", {}, headers={"accept": "text/html"}).code == "invalid_request"
     codes = [
-        service.post("/mcp", body, headers=said).json["error"]["code"]
+        service.post("/mcp", body, headers=headers).json["error"]["code"]
         for body in (b"", b"{", b'{"a": NaN}', b"[]", b"[{}]", b"{}", ANSWER)
     ]
     assert codes == [-32700, -32700, -32700, -32600, -32600, -32600, -32600]
     deep = b'{"params": {"a": %s%s}}' % (b"[" * 9_000, b"]" * 9_000)
-    lone = "a lone surrogate is not valid Unicode (byte 7)"
-    for body, why in ((rb'{"a": "\ud800"}', lone), (deep, "the body is nested too deeply")):
-        error = service.post("/mcp", body, headers=said).json["error"]
+    surrogate_error = "a lone surrogate is not valid Unicode (byte 7)"
+    for body, why in ((rb'{"a": "\ud800"}', surrogate_error), (deep, "the body is nested too deeply")):
+        error = service.post("/mcp", body, headers=headers).json["error"]
         assert (error["code"], error["message"]) == (-32700, why)
     noted = {"jsonrpc": "2.0", "method": "notifications/initialized"}
-    reply = service.post("/mcp", noted, headers=said)
+    reply = service.post("/mcp", noted, headers=headers)
     assert (reply.status, reply.body) == (202, b"")
     assert post(service, "resources/list").json["error"]["code"] == -32601
     assert post(service, "tools/list", mcp_protocol_version="1999-01-01").status == 400
@@ -194,29 +199,29 @@ def test_bodies_are_what_they_should_be(service: Running) -> None:
 def test_i15_a_limit_is_the_same_as_over_http(service: Running, mode: str) -> None:
     """I15: an output of exactly 1 MiB in canonical form is stored, and a larger one is rejected."""
     lease = hold(service, f"limit-{mode}")
-    room = OUTPUT_BYTES_MAX - 2 - 3 * (OUTPUT_BYTES_MAX // 3 - 1)  # what fills up to the limit, beside quotes
-    output = "€" * (OUTPUT_BYTES_MAX // 3 - 1) + "x" * room
+    remaining = OUTPUT_BYTES_MAX - 2 - 3 * (OUTPUT_BYTES_MAX // 3 - 1)  # bytes left after the quotes
+    output = "€" * (OUTPUT_BYTES_MAX // 3 - 1) + "x" * remaining
     over = call(service, "submit", mode=mode, **of(lease, output=output + "x", idempotency_key=mode))
     assert refused(over)["code"] == "invalid_request"
     good(call(service, "submit", mode=mode, **of(lease, output=output, idempotency_key=mode)))
 
 
 @pytest.mark.parametrize("revision", ["2025-11-25", "2026-07-28"])
-def test_there_is_nothing_to_subscribe_to(service: Running, revision: str) -> None:
+def test_subscriptions_are_not_supported(service: Running, revision: str) -> None:
     """A subscription request immediately gets "method not found" with its id."""
     about = {
         "io.modelcontextprotocol/protocolVersion": revision,
         "io.modelcontextprotocol/clientCapabilities": {},
     }
     params = {"notifications": {"toolsListChanged": True}, "_meta": about}
-    named = {"mcp_protocol_version": revision, "mcp_method": "subscriptions/listen"}
-    reply = post(service, "subscriptions/listen", params, **named)
+    headers = {"mcp_protocol_version": revision, "mcp_method": "subscriptions/listen"}
+    reply = post(service, "subscriptions/listen", params, **headers)
 
     assert reply.status == 404
     assert (reply.json["id"], reply.json["error"]["code"]) == (1, -32601)
 
 
-def test_an_unknown_tool_is_a_fault_of_the_protocol(service: Running) -> None:
+def test_an_unknown_tool_is_a_protocol_error(service: Running) -> None:
     """Calling a tool that is not offered gives error -32602, not a result."""
 
     async def act(client: Client) -> None:
@@ -240,15 +245,17 @@ def test_an_unknown_tool_is_a_fault_of_the_protocol(service: Running) -> None:
         ({"host": "named.example"}, 200),
     ],
 )  # fmt: skip
-def test_h16_pages_of_elsewhere_stay_outside(listing: Running, headers: dict[str, str], status: int) -> None:
+def test_h16_foreign_origins_and_hosts_are_rejected(
+    cors_service: Running, headers: dict[str, str], status: int
+) -> None:
     """H16: a valid key does not bypass the origin and host checks."""
-    reply = post(listing, "tools/list", **headers)
+    reply = post(cors_service, "tools/list", **headers)
     assert reply.status == status
     if status == 403:
         assert reply.code == "forbidden"
 
 
-def test_h11_keys_in_arguments_come_back_nowhere(service: Running) -> None:
+def test_h11_a_key_in_an_argument_is_never_revealed(service: Running) -> None:
     """H11: the caller's key in an argument is rejected, and appears in no response, event or log."""
     key = service.key()
     hidden = {"name": "claim", "arguments": {"queue": "q", "worker": key, "api_key": key}}
@@ -257,7 +264,7 @@ def test_h11_keys_in_arguments_come_back_nowhere(service: Running) -> None:
     good(call(service, "queues", key=key))
     events = service.get("/v1/events?limit=10000").body
     everything = [*service.seen, events, service.log.read_bytes()]
-    assert [one for one in everything if key[:16].encode() in one] == []
+    assert [content for content in everything if key[:16].encode() in content] == []
 
 
 def test_h01_half_a_message_has_no_effect(service: Running) -> None:
@@ -274,7 +281,7 @@ def test_h01_half_a_message_has_no_effect(service: Running) -> None:
     eventually(lambda: len(os.listdir(files)) < before + 10)
 
 
-def test_headers_must_not_belie_the_message(service: Running) -> None:
+def test_header_and_body_revisions_must_match(service: Running) -> None:
     """Different revisions in the header and in `_meta` give 400."""
     about = {
         "io.modelcontextprotocol/protocolVersion": "2026-07-28",
@@ -284,7 +291,7 @@ def test_headers_must_not_belie_the_message(service: Running) -> None:
     assert (reply.status, reply.json["error"]["code"]) == (400, -32020)
 
 
-def test_a_client_learns_which_revisions_there_are(service: Running) -> None:
+def test_supported_revisions_are_listed(service: Running) -> None:
     """Both the error for an unsupported revision and discovery list the supported revisions."""
     for version, method in (("2027-01-01", "tools/list"), ("2026-07-28", "server/discover")):
         about = {
@@ -292,20 +299,20 @@ def test_a_client_learns_which_revisions_there_are(service: Running) -> None:
             "io.modelcontextprotocol/clientCapabilities": {},
         }
         reply = post(service, method, {"_meta": about}, mcp_protocol_version=version, mcp_method=method)
-        said = (
+        discovered = (
             reply.json["result"]["supportedVersions"] if reply.status == 200 else reply.json["error"]["data"]
         )
-        supported = said if isinstance(said, list) else said["supported"]
+        supported = discovered if isinstance(discovered, list) else discovered["supported"]
         assert supported == ["2026-07-28", "2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05"]
 
 
-def _given(tool: str, lease: dict[str, Any]) -> dict[str, Any]:
+def _lease_arguments(tool: str, lease: dict[str, Any]) -> dict[str, Any]:
     """Return a tool's arguments for a lease."""
-    more: dict[str, dict[str, Any]] = {
+    extra: dict[str, dict[str, Any]] = {
         "submit": {"idempotency_key": f"k-{lease['task_id']}"},
         "split": {"children": [{"brief": {}}]},
         "park": {"reason": "?"},
     }
     if tool == "resume":
         return {"task_id": lease["task_id"], "input": 1}
-    return {**lease, **more.get(tool, {})}
+    return {**lease, **extra.get(tool, {})}

@@ -11,7 +11,7 @@ from tessera.service.request_parsing import Headers
 
 
 @pytest.mark.parametrize(
-    ("env", "host", "origin", "welcome"),
+    ("env", "host", "origin", "is_allowed"),
     [
         ({}, "LOCALHOST:8787", None, True), ({}, "127.0.0.1:8787", "http://[::1]:3000", True),
         ({}, "", None, False), ({}, "192.0.2.7", None, False),
@@ -25,14 +25,16 @@ from tessera.service.request_parsing import Headers
         ({"EDGE_SECRET": "12345678"}, "api.example", "https://evil.example", False),
     ],
 )  # fmt: skip
-def test_who_is_a_stranger(env: dict[str, str], host: str, origin: str | None, welcome: bool) -> None:
+def test_allowed_hosts_and_origins(
+    env: dict[str, str], host: str, origin: str | None, is_allowed: bool
+) -> None:
     """The bound address, loopback names and listed names are allowed.
 
     A wildcard bind allows any IP address, an edge proxy any name, and a loopback bind loopback origins.
     """
     settings = from_environ({f"TESSERA_{name}": value for name, value in env.items()})
     headers = [(b"host", host.encode())] + ([(b"origin", origin.encode())] if origin else [])
-    if welcome:
+    if is_allowed:
         HostPolicy(settings).check(Headers(headers))
     else:
         with pytest.raises(Forbidden):

@@ -12,7 +12,7 @@ from tests.service.running import Running, serving
 from tests.service.tools import MODES, of, talk
 
 TOKEN_BYTES = 4
-SHOWN_CHARS = 10 << 10  # of a result, by the agent program that shows least
+SHOWN_CHARS = 10 << 10  # the smallest limit that any agent program puts on a tool result
 
 
 class Tools:
@@ -41,7 +41,7 @@ def tools(service: Running) -> Tools:
     return Tools(service)
 
 
-def small(document: Any) -> int:
+def token_count(document: Any) -> int:
     """Estimate the number of tokens in a document."""
     return len(json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode()) // TOKEN_BYTES
 
@@ -53,16 +53,16 @@ def listed(service: Running) -> list[dict[str, Any]]:
     return found
 
 
-def test_the_list_costs_little(service: Running) -> None:
+def test_the_tool_list_fits_its_token_budget(service: Running) -> None:
     """All tools and output schemas take under 2,500 tokens, with room for one or two more tools."""
     tools = listed(service)
-    assert small(tools) < 2_500 - 2 * 250
+    assert token_count(tools) < 2_500 - 2 * 250
     texts = [tool["name"] for tool in tools if "outputSchema" not in tool]
     assert texts == ["read", "note", "answer", "overview"]
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_work_from_claim_to_the_end(service: Running, mode: str) -> None:
+def test_results_have_no_redundant_fields(service: Running, mode: str) -> None:
     """Results of claim, heartbeat, split, park, resume and submit have no redundant fields."""
     queue, tools = service.queue(f"short-{mode}"), Tools(service, mode)
     service.enqueue(queue, brief={"do": "it"})
@@ -74,7 +74,7 @@ def test_work_from_claim_to_the_end(service: Running, mode: str) -> None:
     assert part["task_id"] == child
     assert tools("submit", **of(part, output="part"))["state"] == "done"
     lease = tools("claim", queue=queue, worker="w")["lease"]
-    assert [one["output"] for one in lease["children"]] == ["part"]
+    assert [child["output"] for child in lease["children"]] == ["part"]
     assert tools("park", **of(lease, reason="may I?")) == {"state": "waiting"}
     assert tools("claim", queue=queue, worker="w")["parked"] == 1
     assert tools("resume", task_id=lease["task_id"], input={"yes": 1}) == {"state": "ready"}
@@ -85,43 +85,47 @@ def test_work_from_claim_to_the_end(service: Running, mode: str) -> None:
     assert queue in tools("queues")["queues"]
 
 
-def test_a_turn_costs_little(service: Running, tools: Tools) -> None:
+def test_a_claim_and_submit_fit_their_token_budget(service: Running, tools: Tools) -> None:
     """One claim and one submit take under 500 tokens, excluding brief and output."""
     service.enqueue(service.queue("short-turn"), brief={})
-    asked = {"queue": "short-turn", "worker": "agent-1"}
-    claimed = tools("claim", **asked)
+    arguments = {"queue": "short-turn", "worker": "agent-1"}
+    claimed = tools("claim", **arguments)
     submitted = of(claimed["lease"], output=None)
-    read = [asked, claimed, submitted, tools("submit", **submitted)]
-    assert sum(small(one) for one in read) < 500
+    read = [arguments, claimed, submitted, tools("submit", **submitted)]
+    assert sum(token_count(result) for result in read) < 500
 
 
-def test_agents_talk_while_they_work(service: Running) -> None:
+def test_agents_can_send_notes_progress_and_questions(service: Running) -> None:
     """An agent can leave notes, report progress and ask a question, whose answer arrives with a heartbeat."""
-    queue, one, two = service.queue("short-talk"), Tools(service, MODES[0]), Tools(service, MODES[-1])
+    queue, first_tools, second_tools = (
+        service.queue("short-talk"),
+        Tools(service, MODES[0]),
+        Tools(service, MODES[-1]),
+    )
     service.post("/v1/instructions", {"queue": queue, "text": "Be brief."})
     for title in ("Audit the pages", "Audit the queue"):
         service.enqueue(queue, brief={"title": title})
-    first = one("claim", queue=queue, worker="one")["lease"]
+    first = first_tools("claim", queue=queue, worker="one")["lease"]
     assert first["instructions"] == "Be brief."
-    question = one("ask", **of(first, question="Which file?"))["question_id"]
-    two.result("note", queue=queue, text="It is b.py.", worker="two")
-    two.result("answer", question_id=question, answer="b.py")
-    news = one("heartbeat", **of(first, progress="page 2", fraction=0.5, checkpoint={"page": 2}))
-    assert (news["notes"], news["answers"]) == (
+    question = first_tools("ask", **of(first, question="Which file?"))["question_id"]
+    second_tools.result("note", queue=queue, text="It is b.py.", worker="two")
+    second_tools.result("answer", question_id=question, answer="b.py")
+    beat = first_tools("heartbeat", **of(first, progress="page 2", fraction=0.5, checkpoint={"page": 2}))
+    assert (beat["notes"], beat["answers"]) == (
         ["two: It is b.py."],
         [{"question": "Which file?", "answer": "b.py"}],
     )
-    (content,) = two.result("overview", queue=queue).content
+    (content,) = second_tools.result("overview", queue=queue).content
     held, free = content.text.splitlines()
     assert held.startswith(f"{first['task_id']} | leased | one, since ")
     assert held.endswith(" | Audit the pages | 50% page 2")
     assert free.endswith(" | Audit the queue")
-    one("release", **of(first))
-    again = two("claim", queue=queue, worker="two")["lease"]
-    assert (again["checkpoint"], again["questions"]) == ({"page": 2}, news["answers"])
+    first_tools("release", **of(first))
+    again = second_tools("claim", queue=queue, worker="two")["lease"]
+    assert (again["checkpoint"], again["questions"]) == ({"page": 2}, beat["answers"])
 
 
-def test_what_is_long_is_read_in_pieces(service: Running, tools: Tools) -> None:
+def test_a_large_lease_is_read_in_parts(service: Running, tools: Tools) -> None:
     """A large lease fits every agent program's limit, with essentials first. Long parts can be read in
     full.
     """
@@ -145,12 +149,12 @@ def test_what_is_long_is_read_in_pieces(service: Running, tools: Tools) -> None:
             first = int(head.rpartition("first=")[2].rstrip("]"))
 
     assert whole("brief") == brief
-    assert [one["output"] for one in whole("dependencies")] == [output]
+    assert [dependency["output"] for dependency in whole("dependencies")] == [output]
     (piece,) = tools.result("read", **of(lease, part="dependencies")).content
     assert len(piece.text) < SHOWN_CHARS
 
 
-def test_a_brief_that_nests_deeply_is_read(service: Running, tools: Tools) -> None:
+def test_a_deeply_nested_brief_is_readable(service: Running, tools: Tools) -> None:
     """A brief that client parsers cannot handle does not lose the lease."""
     deep = json.loads('{"a":' * 450 + "1" + "}" * 450)
     service.enqueue(service.queue("short-deep"), brief=deep)
@@ -159,7 +163,7 @@ def test_a_brief_that_nests_deeply_is_read(service: Running, tools: Tools) -> No
     assert json.loads(piece.text.partition("\n")[2]) == deep
 
 
-def test_an_empty_claim_says_whether_to_stay(service: Running, tools: Tools) -> None:
+def test_an_empty_claim_reports_remaining_work(service: Running, tools: Tools) -> None:
     """Results account for others' leases, delayed and blocked tasks, and unanswered questions."""
     queue = service.queue("short-rest")
     for _ in range(2):
@@ -172,14 +176,14 @@ def test_an_empty_claim_says_whether_to_stay(service: Running, tools: Tools) -> 
     assert empty == {"lease": None, "retry_after_seconds": 30, "leased": 1, "waiting": 2, "parked": 1}
 
 
-def test_a_refusal_in_few_words(service: Running, tools: Tools) -> None:
+def test_errors_are_concise(service: Running, tools: Tools) -> None:
     """An error states only the problem and the next step."""
     result = tools.result("claim", queue="nobody-has-this", worker="w")
     assert result.is_error
     assert json.loads(result.content[0].text).keys() == {"code", "detail", "next"}
 
 
-def test_the_wide_set_is_told_once(tmp_path: Any) -> None:
+def test_the_full_tool_set_does_not_duplicate_results(tmp_path: Any) -> None:
     """TESSERA_MCP_TOOLS=all adds the other tools, whose results are not duplicated either."""
     with serving(tmp_path, TESSERA_MCP_TOOLS="all") as service:
         queue, tools = service.queue("q"), Tools(service)
@@ -189,7 +193,7 @@ def test_the_wide_set_is_told_once(tmp_path: Any) -> None:
         assert {"read", "enqueue"} < {tool["name"] for tool in listed(service)}
 
 
-def test_schemas_promise_what_comes(service: Running) -> None:
+def test_results_match_their_output_schemas(service: Running) -> None:
     """Results pass the official client's validation, and the schemas allow future fields."""
 
     async def act(client: Client) -> None:

@@ -24,12 +24,12 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.upkeep.models import Diagnosis, FileFigures, LateQueue, TimeFigures
 from tests.lite.workspace_helpers import furnish
-from tests.service.running import Running, reply_on, serving
+from tests.service.running import Running, read_reply, serving
 
-Figures = dict[tuple[str, frozenset[tuple[str, str]]], float]
+Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 
-def figures_of(text: str) -> Figures:
+def parse_samples(text: str) -> Samples:
     """Parse a scrape into samples, by name and labels."""
     return {
         (sample.name, frozenset(sample.labels.items())): sample.value
@@ -38,30 +38,30 @@ def figures_of(text: str) -> Figures:
     }
 
 
-def figures(service: Running) -> Figures:
+def scrape(service: Running) -> Samples:
     """Scrape the metrics with the admin key."""
     reply = service.get("/metrics")
     assert reply.status == 200
     assert reply.headers["content-type"].startswith("text/plain")
-    return figures_of(reply.body.decode())
+    return parse_samples(reply.body.decode())
 
 
-def at(found: Figures, name: str, **labels: str) -> float:
+def at(found: Samples, name: str, **labels: str) -> float:
     """Return one sample's value."""
     return found[name, frozenset(labels.items())]
 
 
 @contextmanager
-def open_to_this_machine(folder: Path, **env: str) -> Iterator[tuple[Running, str]]:
+def metrics_service(directory: Path, **env: str) -> Iterator[tuple[Running, str]]:
     """Run a service with a metrics port, and yield it with the metrics URL."""
-    with serving(folder, TESSERA_METRICS_PORT="0", **env) as service:
+    with serving(directory, TESSERA_METRICS_PORT="0", **env) as service:
         service.get("/healthz")
         found = re.search(r"metrics at (http://127\.0\.0\.1:\d+/metrics)", service.log.read_text())
         assert found is not None
         yield service, found[1]
 
 
-def test_who_may_read_them(service: Running) -> None:
+def test_metrics_require_an_admin_key(service: Running) -> None:
     """Only an admin key in the `Authorization` header can read metrics, with GET or HEAD."""
     assert service.get("/metrics", key=None).code == "unauthorized"
     assert service.get("/metrics", key=service.key(scopes=["store"])).code == "scope_denied"
@@ -72,52 +72,54 @@ def test_who_may_read_them(service: Running) -> None:
     assert b"tessera_build_info" in service.get("/metrics").body
 
 
-def test_the_edge_comes_first(tmp_path: Path) -> None:
+def test_metrics_require_the_edge_secret(tmp_path: Path) -> None:
     """Unlike health, metrics require the edge secret if there is one."""
-    with serving(tmp_path, TESSERA_EDGE_SECRET="edge-secret") as own:
-        assert own.get("/healthz").status == 200
-        assert own.get("/metrics").code == "forbidden"
-        assert own.get("/metrics", headers={"x-edge-auth": "edge-secret"}).status == 200
+    with serving(tmp_path, TESSERA_EDGE_SECRET="edge-secret") as own_service:
+        assert own_service.get("/healthz").status == 200
+        assert own_service.get("/metrics").code == "forbidden"
+        assert own_service.get("/metrics", headers={"x-edge-auth": "edge-secret"}).status == 200
 
 
-def test_a_port_of_this_machine_needs_no_key(tmp_path: Path) -> None:
+def test_the_loopback_metrics_port_needs_no_key(tmp_path: Path) -> None:
     """TESSERA_METRICS_PORT serves only metrics, only on loopback, and rejects other host names."""
-    with open_to_this_machine(tmp_path) as (service, url):
+    with metrics_service(tmp_path) as (service, url):
         service.queue("q")
-        assert at(figures_of(httpx.get(url).text), "tessera_tasks", queue="q", state="ready") == 0
+        assert at(parse_samples(httpx.get(url).text), "tessera_tasks", queue="q", state="ready") == 0
         assert httpx.get(url.replace("/metrics", "/v1/queues")).status_code == 404
         assert httpx.get(url, headers={"host": "rebound.example"}).status_code == 404
         assert httpx.post(url).status_code == 405
-        with socket.create_connection((url.split("/")[2].partition(":")[0], httpx.URL(url).port)) as bare:
-            bare.sendall(b"nothing\r\n\r\n")
-            assert reply_on(bare).code == "invalid_request"
+        with socket.create_connection((url.split("/")[2].partition(":")[0], httpx.URL(url).port)) as sock:
+            sock.sendall(b"nothing\r\n\r\n")
+            assert read_reply(sock).code == "invalid_request"
         assert service.stop(signal.SIGTERM) == 0
 
 
-def test_workspaces_are_for_admins(tmp_path: Path) -> None:
+def test_workspace_metrics_require_an_admin_key(tmp_path: Path) -> None:
     """The keyless port hides workspace queues. An admin key shows them."""
-    with open_to_this_machine(tmp_path) as (service, url):
+    with metrics_service(tmp_path) as (service, url):
         service.queue("plain")
         with tessera.open(str(service.store)) as store:
             furnish(store, "ws_a", "drafts")
-        anybody = httpx.get(url).text
-        assert 'queue="plain"' in anybody
-        assert "drafts" not in anybody
-        assert at(figures(service), "tessera_tasks", queue="drafts", state="ready") == 0
+        public_metrics = httpx.get(url).text
+        assert 'queue="plain"' in public_metrics
+        assert "drafts" not in public_metrics
+        assert at(scrape(service), "tessera_tasks", queue="drafts", state="ready") == 0
 
 
-def test_they_tell_what_has_happened(own: Running) -> None:
+def test_metrics_match_the_work_done(own_service: Running) -> None:
     """Counters and gauges match the work that was done."""
-    own.queue("q")
-    own.queue("empty")
-    tasks = [own.enqueue("q") for _ in range(3)]
-    own.claim("q")
-    own.post("/v1/tasks/submit", {"task_id": tasks[0], "fencing_token": 1}, headers={"idempotency-key": "a"})
-    own.post("/v1/tasks/heartbeat", {"task_id": tasks[1], "fencing_token": 1})
-    own.claim("empty")
-    own.claim("none")
-    own.post("/v1/tasks/claim", {"queue": 5})
-    found = figures(own)
+    own_service.queue("q")
+    own_service.queue("empty")
+    tasks = [own_service.enqueue("q") for _ in range(3)]
+    own_service.claim("q")
+    own_service.post(
+        "/v1/tasks/submit", {"task_id": tasks[0], "fencing_token": 1}, headers={"idempotency-key": "a"}
+    )
+    own_service.post("/v1/tasks/heartbeat", {"task_id": tasks[1], "fencing_token": 1})
+    own_service.claim("empty")
+    own_service.claim("none")
+    own_service.post("/v1/tasks/claim", {"queue": 5})
+    found = scrape(own_service)
 
     def outcomes(verb: str) -> dict[str, float]:
         return {
@@ -130,7 +132,7 @@ def test_they_tell_what_has_happened(own: Running) -> None:
     assert outcomes("claim") == {"ok": 1, "empty": 1, "not_found": 1, "invalid_request": 1}
     assert outcomes("submit") == {"ok": 1}
     assert outcomes("heartbeat") == {"stale_lease": 1}
-    assert at(found, "tessera_verb_seconds_count", verb="claim") == 3  # one never came to the engine
+    assert at(found, "tessera_verb_seconds_count", verb="claim") == 3  # one claim never reached the engine
     assert at(found, "tessera_verb_seconds_bucket", verb="claim", le="+Inf") == 3
     assert 0 < at(found, "tessera_verb_seconds_sum", verb="claim") < 5
     states = {state: at(found, "tessera_tasks", queue="q", state=state) for state in ("ready", "done")}
@@ -145,24 +147,24 @@ def test_they_tell_what_has_happened(own: Running) -> None:
     assert at(found, "process_resident_memory_bytes") > 1 << 20
 
 
-def test_tools_count_as_verbs(service: Running) -> None:
+def test_tool_calls_count_as_operations(service: Running) -> None:
     """An operation called over MCP is counted like one called over HTTP."""
-    before = figures(service)
+    before = scrape(service)
     call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "queues", "arguments": {}}}
     headers = {"accept": "application/json, text/event-stream", "mcp-protocol-version": "2025-11-25"}
     assert service.post("/mcp", call, headers=headers).status == 200
     labels = {"verb": "queues", "outcome": "ok"}
     key = ("tessera_verbs_total", frozenset(labels.items()))
-    assert figures(service)[key] == before.get(key, 0) + 1
+    assert scrape(service)[key] == before.get(key, 0) + 1
 
 
-# Every figure of a diagnosis, by the name that it has on the page.
+# The metric name for each value in a diagnosis.
 SHARED: dict[type[Struct], dict[str, str]] = {
     FileFigures: {"wal_bytes": "tessera_wal_bytes", "disk_free_bytes": "tessera_disk_free_bytes"},
     TimeFigures: {
         "clock_behind_seconds": "tessera_clock_behind_seconds",
         "reaped_seconds_ago": "tessera_reaped_ago_seconds",
-        "late": "",  # a LateQueue of each queue
+        "late": "",  # one LateQueue per queue
     },
     LateQueue: {
         "expired_leases": "tessera_expired_leases",
@@ -172,20 +174,20 @@ SHARED: dict[type[Struct], dict[str, str]] = {
 }
 
 
-def told_by(doctor: Diagnosis) -> Figures:
+def expected_samples(doctor: Diagnosis) -> Samples:
     """Convert a diagnosis to the samples that a scrape should contain."""
     assert doctor.times is not None
-    told = [(one, {}) for one in (doctor.files, doctor.times) if one is not None]
-    told += [(one, {"queue": queue}) for queue, one in doctor.times.late.items()]
+    sources = [(source, {}) for source in (doctor.files, doctor.times) if source is not None]
+    sources += [(item, {"queue": queue}) for queue, item in doctor.times.late.items()]
     return {
-        (name, frozenset(labels.items())): getattr(one, field)
-        for one, labels in told
-        for field, name in SHARED[type(one)].items()
+        (name, frozenset(labels.items())): getattr(source, field)
+        for source, labels in sources
+        for field, name in SHARED[type(source)].items()
         if name
     }
 
 
-def test_the_doctor_agrees(tmp_path: Path) -> None:
+def test_doctor_matches_the_metrics(tmp_path: Path) -> None:
     """Every value that `tessera doctor` reports matches the metrics.
 
     Time-dependent values lie between two diagnoses. Queues that the doctor omits have nothing overdue.
@@ -201,11 +203,11 @@ def test_the_doctor_agrees(tmp_path: Path) -> None:
         assert store.claim("late", "w")
         assert store.claim("late", "w")
         store.reap()
-    with serving(tmp_path, TESSERA_REAP_SECONDS="60") as own:
-        own.queue("busy")  # so that there is a log
-        before = told_by(tessera.doctor(str(own.store)))
-        found = figures(own)
-        after = told_by(tessera.doctor(str(own.store)))
+    with serving(tmp_path, TESSERA_REAP_SECONDS="60") as own_service:
+        own_service.queue("busy")  # so that the WAL is not empty
+        before = expected_samples(tessera.doctor(str(own_service.store)))
+        found = scrape(own_service)
+        after = expected_samples(tessera.doctor(str(own_service.store)))
 
     assert at(before, "tessera_expired_leases", queue="late") == 2
     assert at(before, "tessera_overdue_tasks", queue="late") == 1
@@ -213,20 +215,20 @@ def test_the_doctor_agrees(tmp_path: Path) -> None:
     assert len(before) == 7
     for (name, labels), was in before.items():
         least, most = sorted((was, after[name, labels]))
-        room = 1 << 30 if name == "tessera_disk_free_bytes" else 0  # others write to the disk too
-        assert least - room <= found[name, labels] <= most + room, name
+        tolerance = 1 << 30 if name == "tessera_disk_free_bytes" else 0  # other processes use the disk
+        assert least - tolerance <= found[name, labels] <= most + tolerance, name
     for name in SHARED[LateQueue].values():
         assert at(found, name, queue="well") == 0
 
 
-def test_a_store_on_postgresql_has_figures_too(dsn: str) -> None:
+def test_a_postgresql_store_reports_metrics(dsn: str) -> None:
     """PostgreSQL reports every metric except those about files."""
     with tessera.open(dsn) as store, testing.serving(dsn) as service:
         store.define_queue("q")
         headers = {"authorization": f"Bearer {store.issue_key(scopes=['admin']).key}"}
         task = {"queue": "q", "kind": "k", "brief": {}}
         assert httpx.post(f"{service.url}/v1/tasks", json=task, headers=headers).status_code == 201
-        found = figures_of(httpx.get(f"{service.url}/metrics", headers=headers).text)
+        found = parse_samples(httpx.get(f"{service.url}/metrics", headers=headers).text)
 
     assert at(found, "tessera_tasks", queue="q", state="ready") == 1
     assert at(found, "tessera_verbs_total", verb="enqueue", outcome="ok") == 1
@@ -237,18 +239,22 @@ def test_a_store_on_postgresql_has_figures_too(dsn: str) -> None:
     assert ("tessera_wal_bytes", frozenset()) not in found
 
 
-def test_what_alerts_count_is_there_from_the_start(tmp_path: Path) -> None:
+def test_counters_used_by_alerts_start_at_zero(tmp_path: Path) -> None:
     """Counters used by alerts start at 0, so their first increase is seen. Every queue reports if it is
     paused.
     """
-    with serving(tmp_path) as own:
-        own.queue("paused", paused=True)
-        own.queue("open")
-        found = figures(own)
+    with serving(tmp_path) as own_service:
+        own_service.queue("paused", paused=True)
+        own_service.queue("open")
+        found = scrape(own_service)
     for why in ("quota", "full", "late"):
         assert at(found, "tessera_claims_refused_total", why=why) == 0
-    for verb, outcome in (("heartbeat", "stale_lease"), ("submit", "stale_lease"), ("enqueue", "internal")):
-        assert at(found, "tessera_verbs_total", verb=verb, outcome=outcome) == 0
+    for operation, outcome in (
+        ("heartbeat", "stale_lease"),
+        ("submit", "stale_lease"),
+        ("enqueue", "internal"),
+    ):
+        assert at(found, "tessera_verbs_total", verb=operation, outcome=outcome) == 0
     assert at(found, "tessera_queue_paused", queue="paused") == 1
     assert at(found, "tessera_queue_paused", queue="open") == 0
 
@@ -266,27 +272,27 @@ def wakes(tmp_path: Path) -> Iterator[dict[str, str]]:
     process.communicate()
 
 
-def test_wakes_are_told_of_where_they_run(tmp_path: Path, wakes: dict[str, str]) -> None:
+def test_wake_metrics_need_a_wake_service(tmp_path: Path, wakes: dict[str, str]) -> None:
     """Wake metrics appear only if a wake service has run."""
-    with serving(tmp_path, **wakes) as own:
-        found = figures(own)
+    with serving(tmp_path, **wakes) as own_service:
+        found = scrape(own_service)
     assert at(found, "tessera_wake_up") == 1
     assert at(found, "tessera_wake_endpoints", state="live") == 0
-    with serving(tmp_path, TESSERA_WAKE_HOME=str(tmp_path / "none")) as own:
-        assert not any(name.startswith("tessera_wake") for name, _ in figures(own))
+    with serving(tmp_path, TESSERA_WAKE_HOME=str(tmp_path / "none")) as own_service:
+        assert not any(name.startswith("tessera_wake") for name, _ in scrape(own_service))
 
 
-def test_what_the_dashboard_and_the_alerts_name_is_there(tmp_path: Path, wakes: dict[str, str]) -> None:
+def test_dashboards_and_alerts_use_only_exported_metrics(tmp_path: Path, wakes: dict[str, str]) -> None:
     """The service exports every metric used under deploy/."""
-    with serving(tmp_path, **wakes) as own:
-        own.queue("q")
-        own.claim("q")
-        own.post("/v1/admin/reap", {})
-        text = own.get("/metrics").body.decode()
-    given = {name for name, _ in figures_of(text)} | set(re.findall(r"^# TYPE (\w+)", text, re.MULTILINE))
+    with serving(tmp_path, **wakes) as own_service:
+        own_service.queue("q")
+        own_service.claim("q")
+        own_service.post("/v1/admin/reap", {})
+        text = own_service.get("/metrics").body.decode()
+    given = {name for name, _ in parse_samples(text)} | set(re.findall(r"^# TYPE (\w+)", text, re.MULTILINE))
     deploy = Path(__file__).parents[2] / "deploy"
     files = [deploy / "grafana" / "tessera.json", deploy / "prometheus" / "alerts.yml"]
-    asked = {name for file in files for name in re.findall(r"\b(?:tessera|process)_\w+", file.read_text())}
+    used = {name for file in files for name in re.findall(r"\b(?:tessera|process)_\w+", file.read_text())}
 
-    assert len(asked) > 15
-    assert asked - given == set()
+    assert len(used) > 15
+    assert used - given == set()

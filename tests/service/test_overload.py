@@ -15,18 +15,18 @@ from tessera.core.limits import CONCURRENT_CLAIMS
 from tests.service.running import Running, serving
 
 SYNC_MS = 200
-CROWD = 500
+CONNECTIONS = 500
 SECONDS = 5.0
 DEADLINE_SECONDS = 3.0
 
 
 @dataclass
-class Told:
+class ClaimStats:
     """The responses to the claims, and their latencies."""
 
     statuses: Counter[int] = field(default_factory=Counter)
     slowest: float = 0
-    come_back: set[str] = field(default_factory=set)
+    retry_after: set[str] = field(default_factory=set)
 
 
 class Client:
@@ -56,39 +56,39 @@ async def connected(service: Running) -> Client:
     return Client(*await asyncio.open_connection("127.0.0.1", service.port), service.admin)
 
 
-async def protected(service: Running, held: list[str], seconds: float) -> list[float]:
+async def holder_latencies(service: Running, held: list[str], seconds: float) -> list[float]:
     """Return the latencies of consecutive heartbeats and submits."""
     client, taken = await connected(service), []
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         beat = await client.post("/v1/tasks/heartbeat", {"task_id": held[0], "fencing_token": 1})
         task_id = held.pop()
-        ask = {"task_id": task_id, "fencing_token": 1}
-        submit = await client.post("/v1/tasks/submit", ask, f"idempotency-key: {task_id}")
+        body = {"task_id": task_id, "fencing_token": 1}
+        submit = await client.post("/v1/tasks/submit", body, f"idempotency-key: {task_id}")
         assert (beat[0], submit[0]) == (200, 200)
         taken += [beat[2], submit[2]]
     client.close()
     return sorted(taken)
 
 
-async def claim_again_and_again(service: Running, told: Told, end: float) -> None:
+async def claim_continuously(service: Running, stats: ClaimStats, end: float) -> None:
     """Claim continuously on one connection."""
     client = await connected(service)
     while time.monotonic() < end:
-        status, head, took = await client.post("/v1/tasks/claim", {"queue": "q", "worker": "w"})
-        told.statuses[status] += 1
-        told.slowest = max(told.slowest, took)
+        status, head, elapsed = await client.post("/v1/tasks/claim", {"queue": "q", "worker": "w"})
+        stats.statuses[status] += 1
+        stats.slowest = max(stats.slowest, elapsed)
         if status == 429:
-            told.come_back.add(head.partition("retry-after: ")[2].split("\r\n")[0])
+            stats.retry_after.add(head.partition("retry-after: ")[2].split("\r\n")[0])
     client.close()
 
 
-async def crowded(service: Running, held: list[str], told: Told) -> list[float]:
+async def latencies_under_load(service: Running, held: list[str], stats: ClaimStats) -> list[float]:
     """Return the latencies of heartbeats and submits under full claim load."""
     end = time.monotonic() + SECONDS
-    crowd = [asyncio.create_task(claim_again_and_again(service, told, end)) for _ in range(CROWD)]
+    crowd = [asyncio.create_task(claim_continuously(service, stats, end)) for _ in range(CONNECTIONS)]
     await asyncio.sleep(1.5)
-    taken = await protected(service, held, SECONDS - 2)
+    taken = await holder_latencies(service, held, SECONDS - 2)
     await asyncio.gather(*crowd)
     return taken
 
@@ -111,15 +111,15 @@ def test_heartbeats_and_submits_do_not_wait_behind_claims(tmp_path: Path) -> Non
         leases = [service.post("/v1/tasks/claim-batch", batch).json["leases"] for _ in range(2)]
         held = [lease["task_id"] for some in leases for lease in some]
         disk.write_text(str(SYNC_MS))
-        told = Told()
+        stats = ClaimStats()
 
-        idle = asyncio.run(protected(service, held, 2.5))
-        taken = asyncio.run(crowded(service, held, told))
-        after = asyncio.run(protected(service, held, 2.5))
+        idle = asyncio.run(holder_latencies(service, held, 2.5))
+        taken = asyncio.run(latencies_under_load(service, held, stats))
+        after = asyncio.run(holder_latencies(service, held, 2.5))
 
         assert taken[len(taken) // 2] <= 3 * idle[len(idle) // 2]
-        assert told.statuses[200] > 4 * CONCURRENT_CLAIMS  # how many more is for the machine to say
-        assert set(told.statuses) <= {200, 429}
-        assert all(1 <= int(seconds) <= 30 for seconds in told.come_back)
-        assert told.slowest < DEADLINE_SECONDS + 3 * SYNC_MS / 1_000 + 1
+        assert stats.statuses[200] > 4 * CONCURRENT_CLAIMS  # the exact number depends on the machine
+        assert set(stats.statuses) <= {200, 429}
+        assert all(1 <= int(seconds) <= 30 for seconds in stats.retry_after)
+        assert stats.slowest < DEADLINE_SECONDS + 3 * SYNC_MS / 1_000 + 1
         assert after[len(after) // 2] <= 1.5 * idle[len(idle) // 2]

@@ -12,12 +12,12 @@ import pytest
 
 from tessera.service.routes import Routes
 from tessera.surface import SURFACE
-from tests.service.running import Running, reply_on
+from tests.service.running import Running, read_reply
 
 TEMPLATES = {route.template: route for route in Routes(SURFACE.values())}
 
 
-def test_nothing_is_there(service: Running) -> None:
+def test_an_unknown_path_is_not_found(service: Running) -> None:
     """An unknown path gives `not_found`, with or without a key."""
     for path in ("/nothing", "/v1", "/v1/tasks/", "/v1/nothing", "/v1/tasks/a/b/c", "/V1/tasks"):
         reply = service.get(path)
@@ -27,7 +27,7 @@ def test_nothing_is_there(service: Running) -> None:
 
 
 @pytest.mark.parametrize("template", TEMPLATES)
-def test_h08_other_methods_are_told_which_there_are(service: Running, template: str) -> None:
+def test_h08_an_unsupported_method_lists_the_allowed_ones(service: Running, template: str) -> None:
     """H08: an unsupported method gives `method_not_allowed`, with the same `Allow` header as OPTIONS."""
     path, allowed = template.replace("{", "").replace("}", ""), TEMPLATES[template].allow
     for method in {"GET", "POST", "PUT", "DELETE", "PATCH", "HEAD"} - set(allowed.split(", ")):
@@ -40,7 +40,7 @@ def test_h08_other_methods_are_told_which_there_are(service: Running, template: 
     assert (options.status, options.headers["allow"]) == (204, allowed)
 
 
-def test_a_misspelt_field_is_told_with_the_one_that_was_meant(service: Running) -> None:
+def test_a_misspelled_field_gets_a_suggestion(service: Running) -> None:
     """An unknown field gets a suggestion. Otherwise the error lists the fields accepted in that place."""
     assert (
         service.post("/v1/tasks", {"queu": "q"}).json["detail"]
@@ -52,18 +52,18 @@ def test_a_misspelt_field_is_told_with_the_one_that_was_meant(service: Running) 
     taken = "(required: value; optional: expected_version)"
     assert service.post("/v1/stores/s/records/k", {"x": 1}).json["detail"] == f"Unknown field 'x' {taken}"
     taken = "(required: fencing_token, task_id; optional: error, ok, output)"
-    said = service.post("/v1/tasks/submit", {"result": 1}).json["detail"]
-    assert said == f"Unknown field 'result' {taken}"
+    detail = service.post("/v1/tasks/submit", {"result": 1}).json["detail"]
+    assert detail == f"Unknown field 'result' {taken}"
     lacking = service.post("/v1/tasks", {"queue": "q"}).json["detail"]
     assert lacking.startswith("Field 'kind' is missing (required: brief, kind, queue; optional: ")
 
 
-def test_json_that_is_cut_off_is_told(service: Running) -> None:
+def test_truncated_json_is_reported(service: Running) -> None:
     """A truncated body is reported as such."""
     assert service.post("/v1/tasks", b'{"queue": "q"').json["detail"] == "Unexpected end of JSON"
 
 
-def test_a_look_at_a_writing_path_changes_nothing(service: Running) -> None:
+def test_get_on_a_write_route_changes_nothing(service: Running) -> None:
     """GET on a write route changes neither counts nor the event log."""
     service.queue("untouched")
     service.enqueue("untouched")
@@ -103,7 +103,7 @@ def test_head_is_get_without_the_body(service: Running) -> None:
         (b'{"queue": "nowhere", "kind": "k", "brief": {}}', 404),
     ],
 )
-def test_h08_a_wrong_body_is_refused_by_its_kind(service: Running, body: bytes, status: int) -> None:
+def test_h08_invalid_input_gives_400_with_its_location(service: Running, body: bytes, status: int) -> None:
     """H08: invalid input gives 400 (never 422) with its location. A missing resource gives 404."""
     service.queue("problems")
     reply = service.post("/v1/tasks", body, headers={"content-type": "application/json"})
@@ -119,17 +119,17 @@ def test_h08_a_wrong_body_is_refused_by_its_kind(service: Running, body: bytes, 
     "/v1/events?after=-1", "/v1/events?limit=10001", "/v1/tasks/x?task_id=y", "/v1/tasks/x?wait=31",
     "/v1/tasks/x?wait=nan", "/v1/counts?recount=perhaps", "/v1/tasks/%ff",
 ])  # fmt: skip
-def test_a_wrong_query_is_refused(service: Running, path: str) -> None:
+def test_an_invalid_query_is_rejected(service: Running, path: str) -> None:
     """Unknown, repeated, mistyped and out-of-range query parameters give 400."""
     assert service.get(path).code == "invalid_request"
 
 
-def test_a_writing_path_takes_no_query(service: Running) -> None:
+def test_a_write_route_rejects_a_query_string(service: Running) -> None:
     """An unexpected query string is rejected, not ignored."""
     assert service.post("/v1/tasks/claim?queue=q", {"queue": "q", "worker": "w"}).code == "invalid_request"
 
 
-def test_a_name_of_the_path_stays_out_of_the_body(service: Running) -> None:
+def test_a_path_parameter_in_the_body_is_rejected(service: Running) -> None:
     """A path parameter repeated in the body is rejected."""
     reply = service.post("/v1/jobs/one", {"job_id": "two", "status": "completed"})
 
@@ -149,37 +149,37 @@ def test_an_idempotency_key_is_a_header(service: Running) -> None:
     assert service.get(f"/v1/tasks/{task}/results").json["results"] == []
 
 
-def test_h08_the_unforeseen_has_no_detail(own: Running) -> None:
+def test_h08_an_internal_error_reveals_no_details(own_service: Running) -> None:
     """H08: a corrupted store gives 500 `internal` with the traceback only in the log. The service
     continues.
     """
-    own.queue("q")
-    broken = sqlite3.connect(own.store)
+    own_service.queue("q")
+    broken = sqlite3.connect(own_service.store)
     with broken:
         broken.execute("drop table briefs")
     broken.close()
 
-    reply = own.post("/v1/tasks", {"queue": "q", "kind": "k", "brief": {"needle": 1}})
+    reply = own_service.post("/v1/tasks", {"queue": "q", "kind": "k", "brief": {"needle": 1}})
 
     assert (reply.status, reply.code) == (500, "internal")
     assert reply.json["detail"] == "An unexpected error occurred."
     assert reply.json["definite"] is False
-    assert "Traceback" in own.log.read_text()
-    assert "needle" not in own.log.read_text()
-    assert own.get("/healthz").status == 200
+    assert "Traceback" in own_service.log.read_text()
+    assert "needle" not in own_service.log.read_text()
+    assert own_service.get("/healthz").status == 200
 
 
-def test_no_http_is_a_problem_too(service: Running) -> None:
+def test_non_http_input_gets_a_problem_document(service: Running) -> None:
     """Input that is not HTTP gets a problem document, and the connection closes."""
-    with service.raw(b"HELLO\r\n\r\n") as bare:
-        reply = reply_on(bare)
+    with service.raw(b"HELLO\r\n\r\n") as sock:
+        reply = read_reply(sock)
         assert reply.code == "invalid_request"
         assert reply.headers["connection"] == "close"
-        bare.shutdown(socket.SHUT_WR)
-        assert bare.recv(1) == b""
+        sock.shutdown(socket.SHUT_WR)
+        assert sock.recv(1) == b""
 
 
-def test_each_answer_has_an_id_that_the_log_knows(service: Running) -> None:
+def test_request_ids_are_logged(service: Running) -> None:
     """A response's request id is logged with the route template, but not the path or query."""
     reply = service.get("/v1/tasks/very-secret-path?wait=0")
     request_id = reply.headers["x-request-id"]
@@ -192,7 +192,7 @@ def test_each_answer_has_an_id_that_the_log_knows(service: Running) -> None:
 
 
 @pytest.mark.parametrize("path", ["/healthz", "/v1/nothing", "/v1/queues"])
-def test_every_answer_has_the_date_and_every_problem_its_phrase(service: Running, path: str) -> None:
+def test_responses_have_a_date_and_problems_a_title(service: Running, path: str) -> None:
     """`Date` is the time of the response, and a problem's title is its status phrase."""
     reply = service.get(path)
 

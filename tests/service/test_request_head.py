@@ -9,13 +9,13 @@ import socket
 import pytest
 
 from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX
-from tests.service.running import Answers, Aside, Reply, Running, reply_on
+from tests.service.running import Aside, Reply, ResponseReader, Running, read_reply
 
 GET = b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n"
 CHUNKED = (
     b"POST /v1/tasks HTTP/1.1\r\nhost: h\r\nauthorization: Bearer KEY\r\ntransfer-encoding: chunked\r\n\r\n"
 )
-NONE = {
+MALFORMED = {
     "no line": b"SECRET-WORD\r\n\r\n",
     "TLS": b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + b"\x00" * 50,
     "HTTP/0.9": b"GET /healthz\r\n\r\n",
@@ -40,113 +40,116 @@ NONE = {
 }
 
 
-def last_on(bare: socket.socket) -> Reply:
+def read_last_reply(sock: socket.socket) -> Reply:
     """Read the final response from a socket, and check that the connection closes."""
-    with bare:
-        reply = reply_on(bare)
+    with sock:
+        reply = read_reply(sock)
         assert reply.headers["connection"] == "close"
-        assert bare.recv(1) == b""
+        assert sock.recv(1) == b""
     return reply
 
 
-@pytest.mark.parametrize("name", NONE)
-def test_what_is_no_request_is_answered_like_any_other(service: Running, name: str) -> None:
+@pytest.mark.parametrize("name", MALFORMED)
+def test_a_malformed_request_gets_a_problem_document(service: Running, name: str) -> None:
     """A malformed request gets a 400 problem with a logged id and no echo, however it is split.
 
     The connection then closes.
     """
-    text = NONE[name].replace(b"KEY", service.admin.encode())  # else the head alone is refused, by 401
+    text = MALFORMED[name].replace(b"KEY", service.admin.encode())  # an invalid key would give 401 first
     for size in (len(text), 1):
-        with service.raw() as bare:
-            bare.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with service.raw() as sock:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             for start in range(0, len(text), size):
-                _send(bare, text[start : start + size])
-            reply = last_on(bare)
+                _send(sock, text[start : start + size])
+            reply = read_last_reply(sock)
         assert (reply.status, reply.code) == (400, "invalid_request")
         assert reply.json["definite"] is True
         assert b"SECRET-WORD" not in reply.body
         assert reply.headers["x-request-id"]
 
 
-def test_the_log_has_what_was_no_request(own: Running) -> None:
+def test_malformed_requests_are_logged(own_service: Running) -> None:
     """Each malformed request is counted and logged with its id and status, but not its content."""
     ids = []
-    for text in NONE.values():
-        with own.raw(text) as bare:
-            ids.append(reply_on(bare).headers["x-request-id"])
-    assert f'tessera_http_answers_total{{status="400"}} {len(NONE)}.0' in own.get("/metrics").body.decode()
-    own.stop()
-    lines = own.log.read_text().splitlines()
-    unheard = [line.split()[1:5] for line in lines if " - - " in line]
-    assert unheard == [[one, "-", "-", "400"] for one in ids]
-    assert "SECRET-WORD" not in own.log.read_text()
+    for text in MALFORMED.values():
+        with own_service.raw(text) as sock:
+            ids.append(read_reply(sock).headers["x-request-id"])
+    assert (
+        f'tessera_http_answers_total{{status="400"}} {len(MALFORMED)}.0'
+        in own_service.get("/metrics").body.decode()
+    )
+    own_service.stop()
+    lines = own_service.log.read_text().splitlines()
+    unparsed = [line.split()[1:5] for line in lines if " - - " in line]
+    assert unparsed == [[request_id, "-", "-", "400"] for request_id in ids]
+    assert "SECRET-WORD" not in own_service.log.read_text()
 
 
-def _send(bare: socket.socket, data: bytes) -> None:
+def _send(sock: socket.socket, data: bytes) -> None:
     try:
-        bare.sendall(data)
+        sock.sendall(data)
     except OSError:
-        return  # it was refused in the middle
+        return  # the server rejected the request mid-upload
 
 
 @pytest.mark.parametrize("host", ["h", "", "h:1", "127.0.0.1:8787", "[::1]", "[::1]:80", "a_b.example"])
-def test_a_host_is_a_name(service: Running, host: str) -> None:
+def test_any_host_name_is_accepted(service: Running, host: str) -> None:
     """HTTP/1.1 accepts any host name, and HTTP/1.0 needs none."""
-    with service.raw(f"GET /healthz HTTP/1.1\r\nhost: {host}\r\n\r\n".encode()) as bare:
-        assert reply_on(bare).status == 200
-    with service.raw(b"GET /healthz HTTP/1.0\r\n\r\n") as bare:
-        assert last_on(bare).status == 200
+    with service.raw(f"GET /healthz HTTP/1.1\r\nhost: {host}\r\n\r\n".encode()) as sock:
+        assert read_reply(sock).status == 200
+    with service.raw(b"GET /healthz HTTP/1.0\r\n\r\n") as sock:
+        assert read_last_reply(sock).status == 200
 
 
-def test_a_target_is_as_long_as_the_limit(service: Running) -> None:
+def test_the_target_length_limit_is_exact(service: Running) -> None:
     """A target at the limit is accepted. One byte more gives 414 without waiting for the rest."""
     start, end = b"GET /v1/nouns?query=", b" HTTP/1.1\r\nhost: h\r\n\r\n"
     most = start + b"x" * (TARGET_BYTES_MAX - len(start) + len(b"GET "))
-    with service.raw(most + end) as bare:
-        assert reply_on(bare).status == 401
-    for more in (b"y" + end, b"y"):
-        reply = last_on(service.raw(most + more))
+    with service.raw(most + end) as sock:
+        assert read_reply(sock).status == 401
+    for extra in (b"y" + end, b"y"):
+        reply = read_last_reply(service.raw(most + extra))
         assert (reply.status, reply.code) == (414, "invalid_request")
         assert reply.headers["x-request-id"]
 
 
-def test_a_search_may_be_as_long_in_percents(service: Running) -> None:
+def test_the_longest_encoded_search_fits_the_target_limit(service: Running) -> None:
     """The longest valid query fits within the limit for targets."""
     reply = service.get(f"/v1/nouns?query={'%F0%9F%90%9D' * 4_096}")
     assert (reply.status, reply.json["nouns"]) == (200, [])
 
 
-def test_headers_are_as_long_and_as_many_as_the_limits(service: Running) -> None:
+def test_header_size_and_count_limits_are_exact(service: Running) -> None:
     """Headers at the size and count limits are accepted. More gives 431, even if they are incomplete."""
     line, rest = b"GET /healthz HTTP/1.1\r\nhost: h\r\n", HEAD_BYTES_MAX - len(b"/healthzhost: h\r\n")
     long = b"x: " + b"y" * (rest - len(b"x: \r\n"))
     many = b"x: y\r\n" * (HEADERS_MAX - 1)
     for taken in (long + b"\r\n\r\n", many + b"\r\n"):
-        with service.raw(line + taken) as bare:
-            assert reply_on(bare).status == 200
+        with service.raw(line + taken) as sock:
+            assert read_reply(sock).status == 200
     for refused in (long + b"y\r\n\r\n", many + b"x: y\r\n\r\n", long + b"y" * 32_768):
-        reply = last_on(service.raw(line + refused))
+        reply = read_last_reply(service.raw(line + refused))
         assert (reply.status, reply.code) == (431, "invalid_request")
         assert reply.headers["x-request-id"]
 
 
-def test_what_follows_a_body_is_no_header(service: Running) -> None:
+def test_trailers_cannot_override_headers(service: Running) -> None:
     """Trailers cannot override headers. Endless trailers or chunk extensions give 431."""
     service.queue("trailers")
     body = json.dumps({"queue": "trailers", "kind": "k", "brief": {}}).encode()
     head = CHUNKED.replace(b"KEY", service.admin.encode())
     chunks = b"%x\r\n%s\r\n0\r\n" % (len(body), body)
     for trailer in (b"authorization: Bearer x", b"content-encoding: gzip", b"content-type: text/plain"):
-        with service.raw(head + chunks + trailer + b"\r\n\r\n" + GET) as bare:
-            assert Answers(bare).statuses(2) == [201, 200]
+        with service.raw(head + chunks + trailer + b"\r\n\r\n" + GET) as sock:
+            assert ResponseReader(sock).statuses(2) == [201, 200]
     for endless in (chunks + b"x: " + b"y" * (1 << 20), b"2;" + b"y" * (1 << 20)):
-        with service.raw(head) as bare:
-            sending = Aside(_send, bare, endless)
-            assert last_on(bare).status == 431
+        with service.raw(head) as sock:
+            sending = Aside(_send, sock, endless)
+            assert read_last_reply(sock).status == 431
             sending.result()
 
 
-def test_a_request_may_come_a_byte_at_a_time(service: Running) -> None:
+def test_a_request_can_arrive_one_byte_at_a_time(service: Running) -> None:
     """A request gets the same response on either path, however it is split."""
     service.queue("cut")
     body = json.dumps({"queue": "cut", "worker": "w"}).encode()
@@ -157,38 +160,38 @@ def test_a_request_may_come_a_byte_at_a_time(service: Running) -> None:
         chunked % (body[:5], len(body) - 5, body[5:]),
     ):
         text = b"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\n" + key + rest
-        with service.raw() as bare:
-            bare.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with service.raw() as sock:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             for cut in range(1, len(text), 7):
-                bare.sendall(text[:cut])
-                bare.sendall(text[cut:])
-                assert reply_on(bare).status == 204
+                sock.sendall(text[:cut])
+                sock.sendall(text[cut:])
+                assert read_reply(sock).status == 204
             for byte in text:
-                bare.sendall(bytes([byte]))
-            assert reply_on(bare).status == 204
+                sock.sendall(bytes([byte]))
+            assert read_reply(sock).status == 204
 
 
 @pytest.mark.parametrize("target", ["http://h/healthz", "HTTP://h:80/healthz", "https://h/healthz?x"])
-def test_a_target_may_be_a_whole_url(service: Running, target: str) -> None:
+def test_an_absolute_url_is_accepted_as_the_target(service: Running, target: str) -> None:
     """An absolute URL is treated as its path, or as `/` if it has none."""
-    with service.raw(f"GET {target} HTTP/1.1\r\nhost: h\r\n\r\n".encode()) as bare:
-        assert reply_on(bare).status == 200
+    with service.raw(f"GET {target} HTTP/1.1\r\nhost: h\r\n\r\n".encode()) as sock:
+        assert read_reply(sock).status == 200
     for bare_url in ("http://h", "http://h?x=1"):
-        with service.raw(f"GET {bare_url} HTTP/1.1\r\nhost: h\r\n\r\n".encode()) as bare:
-            reply = reply_on(bare)
+        with service.raw(f"GET {bare_url} HTTP/1.1\r\nhost: h\r\n\r\n".encode()) as sock:
+            reply = read_reply(sock)
         assert (reply.status, reply.headers["location"]) == (303, "/board")
 
 
-def test_an_offer_to_speak_otherwise_is_passed_over(service: Running) -> None:
+def test_upgrade_requests_are_ignored(service: Running) -> None:
     """Upgrade requests are ignored silently, and the connection continues with HTTP/1.1."""
     for offer in ("h2c", "websocket"):
-        asked = GET[:-2] + f"connection: Upgrade\r\nupgrade: {offer}\r\n\r\n".encode()
-        with service.raw(asked + asked + GET) as bare:
-            assert Answers(bare).statuses(3) == [200, 200, 200]
+        request = GET[:-2] + f"connection: Upgrade\r\nupgrade: {offer}\r\n\r\n".encode()
+        with service.raw(request + request + GET) as sock:
+            assert ResponseReader(sock).statuses(3) == [200, 200, 200]
     assert not re.search("upgrade|websocket", service.log.read_text(), re.IGNORECASE)
 
 
-def test_what_is_no_request_waits_for_the_answers_before_it(service: Running) -> None:
+def test_a_malformed_pipelined_request_is_rejected_last(service: Running) -> None:
     """The 400 for a malformed pipelined request is sent last.
 
     Otherwise the client would take it as the response to an earlier request that did succeed.
@@ -196,58 +199,62 @@ def test_what_is_no_request_waits_for_the_answers_before_it(service: Running) ->
     service.queue("behind")
     key = f"authorization: Bearer {service.admin}\r\n".encode()
     body = json.dumps({"queue": "behind", "kind": "k", "brief": {}}).encode()
-    ask = b"POST /v1/tasks HTTP/1.1\r\nhost: h\r\n%scontent-length: %d\r\n\r\n%s" % (key, len(body), body)
-    looks = b"GET /v1/counts HTTP/1.1\r\nhost: h\r\n" + key + b"\r\n"
-    for before, statuses in ((ask, [201]), (looks, [200]), (looks + ask + looks, [200, 201, 200])):
+    request = b"POST /v1/tasks HTTP/1.1\r\nhost: h\r\n%scontent-length: %d\r\n\r\n%s" % (key, len(body), body)
+    queries = b"GET /v1/counts HTTP/1.1\r\nhost: h\r\n" + key + b"\r\n"
+    for before, statuses in (
+        (request, [201]),
+        (queries, [200]),
+        (queries + request + queries, [200, 201, 200]),
+    ):
         for wrong in (b"nothing\r\n\r\n", CHUNKED + b"nothing\r\n"):
-            with service.raw(before + wrong) as bare:
-                answers = Answers(bare)
-                assert answers.statuses(len(statuses)) == statuses
-                assert answers.next().code == "invalid_request"
-                assert answers.has_ended()
+            with service.raw(before + wrong) as sock:
+                responses = ResponseReader(sock)
+                assert responses.statuses(len(statuses)) == statuses
+                assert responses.next().code == "invalid_request"
+                assert responses.has_ended()
 
 
-def test_requests_without_end_are_read_as_they_are_answered(service: Running) -> None:
+def test_endless_pipelining_uses_constant_memory(service: Running) -> None:
     """Megabytes of pipelined requests are all answered in constant memory, without starving others."""
     before, number = service.memory_bytes(), 10_000
-    with service.raw() as bare:
-        sending = Aside(_send, bare, GET * number)
-        answers = bare.makefile("rb")
+    with service.raw() as sock:
+        sending = Aside(_send, sock, GET * number)
+        responses = sock.makefile("rb")
         for _ in range(number // 2):
-            _skip(answers)
+            _skip(responses)
         assert service.get("/healthz").status == 200
         for _ in range(number - number // 2):
-            _skip(answers)
+            _skip(responses)
         sending.result()
-        answers.close()
+        responses.close()
     assert service.memory_bytes() - before < 15 << 20
 
 
-def _skip(answers: object) -> None:
+def _skip(responses: object) -> None:
     """Read one response from /healthz."""
-    assert answers.readline() == b"HTTP/1.1 200 OK\r\n"
-    while answers.readline() != b"\r\n":
+    assert responses.readline() == b"HTTP/1.1 200 OK\r\n"
+    while responses.readline() != b"\r\n":
         pass
-    assert answers.read(11) == b'{"ok":true}'
+    assert responses.read(11) == b'{"ok":true}'
 
 
-def test_who_reads_no_answers_is_given_no_more(service: Running) -> None:
+def test_a_client_that_never_reads_cannot_exhaust_memory(service: Running) -> None:
     """A client that sends many requests and reads nothing cannot exhaust memory."""
     stored = service.post("/v1/stores/large/records/one", {"value": "x" * (1 << 19)})
     assert stored.status in (200, 201), stored.body
     key = f"authorization: Bearer {service.admin}\r\n".encode()
-    ask = b"GET /v1/stores/large/records/one HTTP/1.1\r\nhost: h\r\n" + key + b"\r\n"
+    request = b"GET /v1/stores/large/records/one HTTP/1.1\r\nhost: h\r\n" + key + b"\r\n"
     before = service.memory_bytes()
-    with service.raw(ask * 200) as bare:
+    with service.raw(request * 200) as sock:
         for _ in range(150):
             assert service.get("/v1/counts").status == 200
         assert service.memory_bytes() - before < 60 << 20
-        answers = Answers(bare)
+        responses = ResponseReader(sock)
         for _ in range(200):
-            assert len(answers.next().body) > 1 << 19
+            assert len(responses.next().body) > 1 << 19
 
 
-def test_who_hangs_up_is_missed_also_behind_another_request(service: Running) -> None:
+def test_a_disconnect_is_detected_behind_a_pipelined_request(service: Running) -> None:
     """A stream or waiting claim ends on disconnect or half-close, even with a request pipelined behind it."""
     service.queue("left")
     key = f"authorization: Bearer {service.admin}\r\n".encode()
@@ -258,19 +265,19 @@ def test_who_hangs_up_is_missed_also_behind_another_request(service: Running) ->
         len(body),
         body,
     )
-    for asked, figure in ((follow, "tessera_streams"), (claim, "tessera_waiting")):
-        for leave in (socket.socket.close, lambda bare: bare.shutdown(socket.SHUT_WR)):
-            with service.raw(asked + GET) as bare:
-                _until(service, figure, 1)
-                leave(bare)
-                _until(service, figure, 0)
+    for request, metric in ((follow, "tessera_streams"), (claim, "tessera_waiting")):
+        for leave in (socket.socket.close, lambda sock: sock.shutdown(socket.SHUT_WR)):
+            with service.raw(request + GET) as sock:
+                _until(service, metric, 1)
+                leave(sock)
+                _until(service, metric, 0)
     task = service.enqueue("left")
     assert service.claim("left").json["task_id"] == task
 
 
-def _until(service: Running, figure: str, number: int) -> None:
+def _until(service: Running, metric: str, number: int) -> None:
     for _ in range(500):
         page = service.get("/metrics").body.decode()
-        if re.search(rf"^{figure}(?:{{[^}}]*}})? {number}\.0$", page, re.MULTILINE):
+        if re.search(rf"^{metric}(?:{{[^}}]*}})? {number}\.0$", page, re.MULTILINE):
             return
-    raise AssertionError(f"{figure} is never {number}")
+    raise AssertionError(f"{metric} is never {number}")

@@ -18,7 +18,7 @@ from tessera.core.runtime import real_runtime
 HOUR = 3_600
 
 
-def test_two_services_and_a_clock_that_steps(dsn: str, tmp_path: Path) -> None:
+def test_clock_jumps_give_one_task_per_slot(dsn: str, tmp_path: Path) -> None:
     """A 02:30 slot skipped by daylight saving time runs at 03:00. Clock jumps still give one task per
     slot.
     """
@@ -42,7 +42,7 @@ def test_two_services_and_a_clock_that_steps(dsn: str, tmp_path: Path) -> None:
         def await_tasks(*slots: str) -> None:
             """Wait until exactly the given slots have tasks."""
             until = time.monotonic() + 30
-            while (made := {one.task_id for one in store.tasks("q").tasks}) != set(slots):
+            while (made := {task.task_id for task in store.tasks("q").tasks}) != set(slots):
                 assert time.monotonic() < until, made
                 time.sleep(0.05)
 
@@ -54,7 +54,7 @@ def test_two_services_and_a_clock_that_steps(dsn: str, tmp_path: Path) -> None:
         clock.push(-HOUR)
         clock.push(HOUR / 6)
         await_tasks(*first, "often:2027-03-28T01:10:00Z", "often:2027-03-28T02:00:00Z")
-        clock.push(HOUR * 5 / 6)  # 02:00 once more
+        clock.push(HOUR * 5 / 6)  # 02:00 again
         clock.push(HOUR / 6)
         await_tasks(
             *first, "often:2027-03-28T01:10:00Z", "often:2027-03-28T02:00:00Z", "often:2027-03-28T02:10:00Z"

@@ -45,7 +45,7 @@ def last_seq(service: Running) -> int:
     return int(service.get("/v1/events?limit=10000").json["events"][-1]["seq"])
 
 
-def test_a_follower_is_told_each_line_once_and_in_order(service: Running) -> None:
+def test_events_are_streamed_once_and_in_order(service: Running) -> None:
     """Existing and new events arrive promptly, in order and without gaps."""
     service.queue("told")
     after = last_seq(service)
@@ -65,7 +65,7 @@ def test_a_follower_is_told_each_line_once_and_in_order(service: Running) -> Non
     assert seqs == list(range(after + 1, after + 31))
 
 
-def test_a_follower_goes_on_where_it_was(service: Running) -> None:
+def test_last_event_id_resumes_a_stream(service: Running) -> None:
     """`Last-Event-ID` overrides `after`, so a reconnecting browser misses nothing."""
     service.queue("back")
     first = last_seq(service)
@@ -82,7 +82,7 @@ def test_a_follower_goes_on_where_it_was(service: Running) -> None:
         assert (reply.status, reply.code) == (400, "invalid_request")
 
 
-def test_another_processs_lines_are_told(service: Running) -> None:
+def test_events_from_another_process_are_streamed(service: Running) -> None:
     """Events written by another process are streamed too."""
     follower = Follower(service, f"follow=true&after={last_seq(service)}")
     with tessera.open(str(service.store)) as store:
@@ -99,21 +99,21 @@ def test_a_revoked_key_ends_its_stream(service: Running) -> None:
     issued = service.post("/v1/admin/keys", {"scopes": ["admin"]}).json
     follower = Follower(service, f"follow=true&after={last_seq(service)}", key=issued["key"])
     service.post(f"/v1/admin/keys/{issued['grant']['key_id']}/revoke")
-    told = []
+    events = []
     while (event := follower.event()) is not None:
-        told.append(event["type"])
+        events.append(event["type"])
     follower.close()
 
-    assert told in ([], ["key_revoked"])
+    assert events in ([], ["key_revoked"])
 
 
 @pytest.mark.parametrize("grant", [{}, {"scopes": ["store"]}])
-def test_the_log_is_for_operators(service: Running, grant: dict[str, Any]) -> None:
+def test_the_stream_requires_an_admin_key(service: Running, grant: dict[str, Any]) -> None:
     """A key without the admin scope gets an error, not a stream."""
     assert service.get("/v1/events?follow=true", key=service.key(**grant)).code == "scope_denied"
 
 
-def test_followers_that_leave_are_forgotten(service: Running) -> None:
+def test_closed_streams_leak_nothing(service: Running) -> None:
     """A hundred short-lived streams leak no threads or connections."""
     before = service.threads()
     followers = [Follower(service, f"follow=true&after={last_seq(service)}") for _ in range(100)]

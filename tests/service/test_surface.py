@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from tests.service.operation_data import REQUEST_FIELDS, ROWS, OperationData, call_operation
 from tests.service.running import Running
-from tests.service.stage import ASKS, ROWS, Stage, ask
 
 WITHOUT_KEY = {"health"}
 ADMIN = {name for name, row in ROWS.items() if row.needs == "admin"}
@@ -18,14 +18,14 @@ HOLDER = {name for name, row in ROWS.items() if row.needs.startswith("the key th
 
 
 @pytest.mark.parametrize("name", ROWS)
-def test_answers_whom_it_is_for(service: Running, name: str) -> None:
+def test_each_operation_succeeds_with_a_sufficient_key(service: Running, name: str) -> None:
     """With a sufficient key, each operation returns its status and model."""
-    stage, row = Stage(service), ROWS[name]
+    data, row = OperationData(service), ROWS[name]
     if name in AGENT:
-        stage.lite_ready()
-    key = stage.worker_key if name in HOLDER | AGENT | {"claim", "claim_batch"} else service.admin
+        data.lite_ready()
+    key = data.worker_key if name in HOLDER | AGENT | {"claim", "claim_batch"} else service.admin
 
-    reply = ask(stage, row, key)
+    reply = call_operation(data, row, key)
 
     assert reply.status == row.status, reply.body
     assert reply.headers["x-content-type-options"] == "nosniff"
@@ -36,12 +36,12 @@ def test_answers_whom_it_is_for(service: Running, name: str) -> None:
     assert reply.headers["cache-control"] == "no-store"
     fields = msgspec.structs.fields(row.answer)
     tag = {row.answer.__struct_config__.tag_field} - {None}
-    names = {one.name for one in fields if one.required} | tag, {one.name for one in fields} | tag
+    names = {field.name for field in fields if field.required} | tag, {field.name for field in fields} | tag
     assert names[0] <= reply.json.keys() <= names[1]
 
 
 @pytest.mark.parametrize("name", ROWS)
-def test_needs_a_key(service: Running, name: str) -> None:
+def test_each_operation_requires_a_key(service: Running, name: str) -> None:
     """A missing or invalid key gives `unauthorized` before validation. Only health is public."""
     path = (ROWS[name].path or "").replace("{", "").replace("}", "")
     without = service.call(ROWS[name].method, path, key=None)
@@ -56,22 +56,22 @@ def test_needs_a_key(service: Running, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(ADMIN))
-def test_operators_rows_need_an_admin_key(service: Running, name: str) -> None:
+def test_admin_operations_require_an_admin_key(service: Running, name: str) -> None:
     """Admin operations give `scope_denied` to a key with every other permission."""
-    stage = Stage(service)
+    data = OperationData(service)
 
-    reply = ask(stage, ROWS[name], service.key(effect_classes=["read", "write-internal"]))
+    reply = call_operation(data, ROWS[name], service.key(effect_classes=["read", "write-internal"]))
 
     assert (reply.status, reply.code) == (403, "scope_denied")
 
 
 @pytest.mark.parametrize("name", sorted(STORE))
-def test_the_stores_rows_need_its_scope(service: Running, name: str) -> None:
+def test_store_operations_require_the_store_scope(service: Running, name: str) -> None:
     """Store operations give `forbidden` without the store scope, even to an admin."""
-    stage = Stage(service)
+    data = OperationData(service)
 
     for scopes in ([], ["admin"]):
-        reply = ask(stage, ROWS[name], service.key(scopes=scopes))
+        reply = call_operation(data, ROWS[name], service.key(scopes=scopes))
         assert (reply.status, reply.code) == (403, "forbidden")
 
 
@@ -80,10 +80,10 @@ def test_the_stores_rows_need_its_scope(service: Running, name: str) -> None:
 )
 def test_another_queues_key_is_forbidden(service: Running, name: str) -> None:
     """A key for another queue gets `forbidden` from every task operation."""
-    stage = Stage(service)
+    data = OperationData(service)
     other = service.key(queues=["elsewhere"], scopes=["store"])
 
-    reply = ask(stage, ROWS[name], other)
+    reply = call_operation(data, ROWS[name], other)
 
     if name == "submit_batch":
         (result,) = reply.json["results"]
@@ -93,18 +93,18 @@ def test_another_queues_key_is_forbidden(service: Running, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(HOLDER - {"submit_batch"}))
-def test_another_holder_is_denied(service: Running, name: str) -> None:
+def test_a_key_that_does_not_hold_the_lease_is_denied(service: Running, name: str) -> None:
     """A key that covers the queue but did not claim the lease gets `scope_denied`."""
-    stage = Stage(service)
+    data = OperationData(service)
 
-    reply = ask(stage, ROWS[name], service.key(queues=[stage.queue]))
+    reply = call_operation(data, ROWS[name], service.key(queues=[data.queue]))
 
     assert (reply.status, reply.code) == (403, "scope_denied")
 
 
-def test_the_table_is_all_there_is(service: Running) -> None:
+def test_the_test_data_covers_every_operation(service: Running) -> None:
     """The test data covers exactly the operations that take fields."""
-    assert set(ASKS) <= set(ROWS)
-    for name in set(ROWS) - set(ASKS):
-        required = [one for one in msgspec.structs.fields(ROWS[name].ask) if one.required]
+    assert set(REQUEST_FIELDS) <= set(ROWS)
+    for name in set(ROWS) - set(REQUEST_FIELDS):
+        required = [field for field in msgspec.structs.fields(ROWS[name].ask) if field.required]
         assert required == [], name

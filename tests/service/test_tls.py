@@ -34,7 +34,7 @@ def secure(authority: trustme.CA, tmp_path: Path) -> Iterator[Running]:
         yield running
 
 
-def test_a_client_that_trusts(
+def test_a_client_must_trust_the_certificate_authority(
     secure: Running, authority: trustme.CA, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client that trusts the authority can connect. Any other gets an error with advice."""
@@ -49,7 +49,7 @@ def test_a_client_that_trusts(
         assert [queue.name for queue in store.queues()] == ["q"]
 
 
-def test_silent_clients_do_not_hold_up_the_end(secure: Running, authority: trustme.CA) -> None:
+def test_idle_connections_do_not_delay_shutdown(secure: Running, authority: trustme.CA) -> None:
     """An idle TLS connection does not delay shutdown."""
     trusts = ssl.create_default_context()
     authority.configure_trust(trusts)

@@ -9,7 +9,7 @@ from tessera.core.limits import SECOND_US
 from tessera.service.token_buckets import BUCKETS_MAX, Buckets
 
 
-def test_so_many_at_once_then_one_each_time() -> None:
+def test_a_burst_is_followed_by_the_steady_rate() -> None:
     """A full bucket allows a burst, then one token per interval, and reports the wait."""
     buckets = Buckets(3, 2)
 
@@ -20,7 +20,7 @@ def test_so_many_at_once_then_one_each_time() -> None:
     assert buckets.take("a", 2 * SECOND_US) == 2
 
 
-def test_a_long_rest_fills_no_more_than_the_bucket() -> None:
+def test_a_bucket_never_exceeds_its_size() -> None:
     """A bucket never exceeds its size, and loses nothing if the clock goes back."""
     buckets = Buckets(2, 1)
     buckets.take("a", 0)
@@ -40,7 +40,7 @@ def test_no_pattern_gets_more_than_the_rate(pauses: list[int]) -> None:
     assert taken <= 5 + now / SECOND_US
 
 
-def test_names_are_forgotten_in_order() -> None:
+def test_the_least_recently_used_bucket_is_evicted() -> None:
     """Beyond the limit, the least recently used bucket is evicted and so refilled."""
     buckets = Buckets(1, 1_000)
     for number in range(BUCKETS_MAX + 1):

@@ -53,7 +53,7 @@ class Collector:
     def named(self, name: str) -> list[Any]:
         """Return the spans with a name, ordered by start time."""
         return sorted(
-            (one for one in self.spans if one.name == name), key=lambda one: one.start_time_unix_nano
+            (span for span in self.spans if span.name == name), key=lambda item: item.start_time_unix_nano
         )
 
 
@@ -66,23 +66,25 @@ def collector() -> Iterator[Collector]:
     made.server.server_close()
 
 
-def said(span: Any) -> dict[str, Any]:
+def attributes_of(span: Any) -> dict[str, Any]:
     """Return a span's attributes."""
     return {
-        one.key: one.value.int_value if one.value.HasField("int_value") else one.value.string_value
-        for one in span.attributes
+        attribute.key: attribute.value.int_value
+        if attribute.value.HasField("int_value")
+        else attribute.value.string_value
+        for attribute in span.attributes
     }
 
 
-def in_trace(span: Any) -> str:
+def trace_id_of(span: Any) -> str:
     """Return a span's trace id."""
     return str(span.trace_id.hex())
 
 
 @contextmanager
-def traced(folder: Path, collector: Collector) -> Iterator[Running]:
+def traced(directory: Path, collector: Collector) -> Iterator[Running]:
     """Run a service that has exported all its spans by the time it stops."""
-    with serving(folder, **collector.env) as service:
+    with serving(directory, **collector.env) as service:
         yield service
         assert service.stop() == 0
 
@@ -103,14 +105,14 @@ def test_a_task_keeps_its_trace(service: Running) -> None:
         lease = service.claim("q").json
         wanted = PARENT if fields or trace == PARENT else None
         assert (lease["task_id"], lease["traceparent"]) == (task_id, wanted)
-        ask = {"task_id": task_id, "fencing_token": 1}
-        assert service.post("/v1/tasks/heartbeat", ask).json["traceparent"] == wanted
-        service.post("/v1/tasks/release", ask)
+        body = {"task_id": task_id, "fencing_token": 1}
+        assert service.post("/v1/tasks/heartbeat", body).json["traceparent"] == wanted
+        service.post("/v1/tasks/release", body)
         assert service.claim("q").json["traceparent"] == wanted
         service.post("/v1/tasks/cancel", {"task_id": task_id, "reason": "done with"})
 
 
-def test_children_and_requeued_tasks_are_of_the_same_trace(tmp_path: Path) -> None:
+def test_children_and_requeued_tasks_inherit_the_trace(tmp_path: Path) -> None:
     """Tasks created by a split or requeue inherit the trace."""
     with tessera.open(str(tmp_path / "s.db")) as store:
         store.define_queue("q", max_attempts=1)
@@ -131,14 +133,14 @@ def test_children_and_requeued_tasks_are_of_the_same_trace(tmp_path: Path) -> No
         assert again.traceparent == PARENT
 
 
-def test_a_call_over_mcp_names_its_trace(service: Running) -> None:
+def test_mcp_calls_propagate_the_trace(service: Running) -> None:
     """A task enqueued over MCP takes its trace from `_meta`, and a claim returns it."""
     service.queue("tools")
-    with serving(service.store.parent, TESSERA_MCP_TOOLS="all") as own:
+    with serving(service.store.parent, TESSERA_MCP_TOOLS="all") as own_service:
         task = {"queue": "tools", "kind": "k", "brief": {}}
         params = {"name": "enqueue", "arguments": task, "_meta": {"traceparent": PARENT}}
-        assert not _tool(own, params)["isError"]
-        lease = _tool(own, {"name": "claim", "arguments": {"queue": "tools", "worker": "w"}})
+        assert not _tool(own_service, params)["isError"]
+        lease = _tool(own_service, {"name": "claim", "arguments": {"queue": "tools", "worker": "w"}})
     assert lease["structuredContent"]["lease"]["traceparent"] == PARENT
 
 
@@ -148,7 +150,7 @@ def _tool(service: Running, params: dict[str, Any]) -> Any:
     return service.post("/mcp", call, headers=headers).json["result"]
 
 
-def test_one_trace_leads_from_enqueue_to_submit(tmp_path: Path, collector: Collector) -> None:
+def test_one_trace_spans_enqueue_to_submit(tmp_path: Path, collector: Collector) -> None:
     """Every operation is a span with an outcome and no request content.
 
     The enqueue is a child of the request's trace. Claims, heartbeats and submits link to the task's trace.
@@ -158,8 +160,8 @@ def test_one_trace_leads_from_enqueue_to_submit(tmp_path: Path, collector: Colle
         task_id = enqueue(service, PARENT, brief={"secret": "brief-text"})
         lease = service.claim("q").json
         assert lease["traceparent"].split("-")[1] == TRACE
-        ask = {"task_id": task_id, "fencing_token": 1, "output": "output-text"}
-        service.post("/v1/tasks/submit", ask, headers={"idempotency-key": "k"})
+        body = {"task_id": task_id, "fencing_token": 1, "output": "output-text"}
+        service.post("/v1/tasks/submit", body, headers={"idempotency-key": "k"})
         service.claim("q")
         service.claim("none")
         for path in ("/healthz", "/metrics", "/openapi.json", "/docs"):
@@ -169,21 +171,25 @@ def test_one_trace_leads_from_enqueue_to_submit(tmp_path: Path, collector: Colle
     claimed, empty, unknown = collector.named("tessera.claim")
     (submitted,) = collector.named("tessera.submit")
 
-    assert in_trace(made) == TRACE
+    assert trace_id_of(made) == TRACE
     assert made.parent_span_id.hex() == "b7ad6b7169203331"
     assert lease["traceparent"] == f"00-{TRACE}-{made.span_id.hex()}-01"
     for span in (claimed, submitted):
-        assert in_trace(span) != TRACE
+        assert trace_id_of(span) != TRACE
         assert [link.trace_id.hex() for link in span.links] == [TRACE]
-        assert said(span)["tessera.task_id"] == task_id
-    assert [said(one)["tessera.outcome"] for one in (claimed, empty, unknown)] == ["ok", "empty", "not_found"]
-    assert {said(one)["tessera.verb"] for one in (claimed, empty, unknown)} == {"claim"}
-    assert said(claimed)["http.response.status_code"] == 200
-    told = b"".join(span.SerializeToString() for span in collector.spans)
-    assert not any(word in told for word in (b"brief-text", b"output-text", service.admin.encode()))
+        assert attributes_of(span)["tessera.task_id"] == task_id
+    assert [attributes_of(span)["tessera.outcome"] for span in (claimed, empty, unknown)] == [
+        "ok",
+        "empty",
+        "not_found",
+    ]
+    assert {attributes_of(span)["tessera.verb"] for span in (claimed, empty, unknown)} == {"claim"}
+    assert attributes_of(claimed)["http.response.status_code"] == 200
+    exported = b"".join(span.SerializeToString() for span in collector.spans)
+    assert not any(word in exported for word in (b"brief-text", b"output-text", service.admin.encode()))
 
 
-def test_a_collector_that_hangs_does_not_keep_the_service(tmp_path: Path) -> None:
+def test_an_unresponsive_collector_does_not_block_shutdown(tmp_path: Path) -> None:
     """An unresponsive collector does not block shutdown."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
@@ -192,14 +198,14 @@ def test_a_collector_that_hangs_does_not_keep_the_service(tmp_path: Path) -> Non
             assert service.stop(timeout=9) == 0  # a second for open connections, two for the spans
 
 
-def test_a_tool_is_a_span_too(tmp_path: Path, collector: Collector) -> None:
+def test_a_tool_call_is_a_span(tmp_path: Path, collector: Collector) -> None:
     """A tool call is a span named after its operation, and a child of the trace in `_meta`."""
     with traced(tmp_path, collector) as service:
         service.queue("q")
         _tool(service, {"name": "queues", "arguments": {}, "_meta": {"traceparent": PARENT}})
     (span,) = collector.named("tessera.queues")
-    assert in_trace(span) == TRACE
-    assert said(span)["tessera.outcome"] == "ok"
+    assert trace_id_of(span) == TRACE
+    assert attributes_of(span)["tessera.outcome"] == "ok"
 
 
 WORKER = """
@@ -225,7 +231,7 @@ trace.set_tracer_provider(provider)
 
 
 @pytest.mark.parametrize("with_otel", [False, True])
-def test_a_worker_passes_the_trace_on(tmp_path: Path, collector: Collector, with_otel: bool) -> None:
+def test_a_worker_propagates_the_trace(tmp_path: Path, collector: Collector, with_otel: bool) -> None:
     """A worker's submit and enqueues join the task's trace, with or without OpenTelemetry.
 
     With it, the handler gets a span. Without it, OpenTelemetry is not imported.
@@ -242,20 +248,20 @@ def test_a_worker_passes_the_trace_on(tmp_path: Path, collector: Collector, with
         later = service.claim("later").json
     (submitted,) = collector.named("tessera.submit")
 
-    assert in_trace(submitted) == TRACE
+    assert trace_id_of(submitted) == TRACE
     assert later["traceparent"].split("-")[1] == TRACE
     worked = collector.named("tessera.work")
-    assert [in_trace(span) for span in worked] == [TRACE] * with_otel
+    assert [trace_id_of(span) for span in worked] == [TRACE] * with_otel
     if with_otel:
         assert submitted.parent_span_id == worked[0].span_id
-        assert said(worked[0])["tessera.task_id"] == task_id
-        assert said(worked[0])["tessera.outcome"] == "done"
+        assert attributes_of(worked[0])["tessera.task_id"] == task_id
+        assert attributes_of(worked[0])["tessera.outcome"] == "done"
 
 
-def test_what_is_not_asked_for_is_not_loaded(tmp_path: Path) -> None:
+def test_opentelemetry_is_imported_only_if_tracing_is_on(tmp_path: Path) -> None:
     """OpenTelemetry is not imported unless tracing is on. Tracing without the extra fails with advice."""
-    telling = [sys.executable, "-X", "importtime", "-m", "tessera.cli.main", "serve"]
-    with serving(tmp_path, program=telling) as service:
+    command = [sys.executable, "-X", "importtime", "-m", "tessera.cli.main", "serve"]
+    with serving(tmp_path, program=command) as service:
         service.queue("q")
         service.claim("q")
         loaded = service.log.read_text()

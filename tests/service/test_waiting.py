@@ -21,18 +21,18 @@ def eventually(holds: Callable[[], Any], seconds: float = 10) -> None:
     """Poll until a condition holds."""
     end = time.monotonic() + seconds
     while not holds():
-        assert time.monotonic() < end, "it never came to hold"
+        assert time.monotonic() < end, "the condition never became true"
         time.sleep(0.02)
 
 
-def waiting(service: Running, queue: str, seconds: float = 20, **more: Any) -> Aside:
+def waiting(service: Running, queue: str, seconds: float = 20, **extra: Any) -> Aside:
     """Start a claim and let it begin waiting."""
-    aside = Aside(service.claim, queue, wait_seconds=seconds, **more)
+    background_call = Aside(service.claim, queue, wait_seconds=seconds, **extra)
     time.sleep(0.2)
-    return aside
+    return background_call
 
 
-def test_an_empty_claim_says_when_to_come_back(service: Running) -> None:
+def test_an_empty_claim_has_retry_after(service: Running) -> None:
     """A 204 has `Retry-After` of 1 to 30 seconds until the next task is due, with or without waiting."""
     service.queue("empty")
     assert service.claim("empty").headers["retry-after"] == "30"
@@ -44,15 +44,15 @@ def test_an_empty_claim_says_when_to_come_back(service: Running) -> None:
 
 
 @pytest.mark.parametrize("path", ["claim", "claim-batch"])
-def test_a_waiting_claim_gets_what_comes(service: Running, path: str) -> None:
+def test_a_waiting_claim_gets_a_new_task(service: Running, path: str) -> None:
     """A waiting claim gets a new task immediately."""
     service.queue(f"comes-{path}")
     body = {"queue": f"comes-{path}", "worker": "w", "wait_seconds": 20}
-    aside = Aside(service.post, f"/v1/tasks/{path}", body)
+    background_call = Aside(service.post, f"/v1/tasks/{path}", body)
     time.sleep(0.3)
     start = time.monotonic()
     task_id = service.enqueue(f"comes-{path}")
-    reply = aside.result()
+    reply = background_call.result()
 
     assert time.monotonic() - start < 1
     lease = reply.json if path == "claim" else reply.json["leases"][0]
@@ -61,12 +61,12 @@ def test_a_waiting_claim_gets_what_comes(service: Running, path: str) -> None:
 
 @pytest.mark.parametrize("how", ["released", "resumed", "retry", "lapse", "delay", "dependency", "unpaused",
                                  "another process"])  # fmt: skip
-def test_whatever_makes_a_task_claimable_wakes(service: Running, how: str) -> None:
+def test_any_newly_claimable_task_wakes_a_waiting_claim(service: Running, how: str) -> None:
     """A waiting claim gets a task made claimable by an operation, by time or by another process."""
     name = service.queue(
         f"wakes-{how.replace(' ', '-')}", backoff_base_seconds=1, heartbeat_seconds=1, miss_limit=1
     )
-    acts = {
+    actions = {
         "released": lambda: service.post("/v1/tasks/release", held),
         "retry": lambda: service.post(
             "/v1/tasks/submit", {**held, "ok": False}, headers={"idempotency-key": "retry"}
@@ -86,24 +86,24 @@ def test_whatever_makes_a_task_claimable_wakes(service: Running, how: str) -> No
         service.enqueue(name)
     if how in ("delay", "another process"):
         service.post("/v1/tasks/cancel", {"task_id": held["task_id"], "reason": "r"})
-    aside = waiting(service, name)
+    background_call = waiting(service, name)
     if how == "delay":
         service.enqueue(name, delay_seconds=0.5)
     elif how == "another process":
         with tessera.open(str(service.store)) as store:
             store.enqueue(queue=name, kind="k", brief={})
-    elif how in acts:
-        assert acts[how]().status == 200
-    assert aside.result(10).status == 200
+    elif how in actions:
+        assert actions[how]().status == 200
+    assert background_call.result(10).status == 200
 
 
-def test_waiters_are_served_in_order_and_by_what_they_take(service: Running) -> None:
+def test_waiters_are_served_in_order_and_by_filter(service: Running) -> None:
     """Similar claims are served in order. A claim for another kind keeps waiting and blocks no others."""
     service.queue("order")
     other = waiting(service, "order", kinds=["other"])
     first, second = (waiting(service, "order", kinds=["k"]) for _ in range(2))
-    one = service.enqueue("order")
-    assert first.result(5).json["task_id"] == one
+    first_task = service.enqueue("order")
+    assert first.result(5).json["task_id"] == first_task
     assert second.is_alive()
     two = service.enqueue("order")
     assert second.result(5).json["task_id"] == two
@@ -112,17 +112,17 @@ def test_waiters_are_served_in_order_and_by_what_they_take(service: Running) -> 
     assert other.result(5).json["kind"] == "other"
 
 
-def test_a_batch_feeds_many_waiters(service: Running) -> None:
+def test_a_batch_serves_many_waiters(service: Running) -> None:
     """Forty tasks enqueued together go to forty waiting claims, one each."""
     service.queue("many")
-    asides = [Aside(service.claim, "many", wait_seconds=20) for _ in range(40)]
+    background_calls = [Aside(service.claim, "many", wait_seconds=20) for _ in range(40)]
     time.sleep(0.5)
     service.post("/v1/tasks/batch", {"tasks": [{"queue": "many", "kind": "k", "brief": {}}] * 40})
 
-    assert len({aside.result(10).json["task_id"] for aside in asides}) == 40
+    assert len({background_call.result(10).json["task_id"] for background_call in background_calls}) == 40
 
 
-def test_who_hung_up_claims_nothing(service: Running) -> None:
+def test_a_disconnected_client_claims_nothing(service: Running) -> None:
     """Claims from disconnected clients leave no lease and use no attempt of a later task."""
     service.queue("gone")
     body = json.dumps({"queue": "gone", "worker": "w", "wait_seconds": 20}).encode()
@@ -131,9 +131,9 @@ def test_who_hung_up_claims_nothing(service: Running) -> None:
         f"content-length: {len(body)}\r\n\r\n"
     ).encode()
     for _ in range(20):
-        bare = service.raw(head + body)
+        sock = service.raw(head + body)
         time.sleep(0.01)
-        bare.close()
+        sock.close()
     stayed = waiting(service, "gone")
     task_id = service.enqueue("gone")
 
@@ -141,7 +141,7 @@ def test_who_hung_up_claims_nothing(service: Running) -> None:
     assert stayed.result().json["attempts"] == 1
 
 
-def test_who_hung_up_at_the_last_moment_gives_back(service: Running) -> None:
+def test_a_disconnect_right_after_a_claim_releases_the_lease(service: Running) -> None:
     """If a client disconnects right after claiming, the lease is released without counting a failure."""
     service.queue("late")
     for _ in range(30):
@@ -151,7 +151,7 @@ def test_who_hung_up_at_the_last_moment_gives_back(service: Running) -> None:
         f"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {service.admin}\r\n"
         f"content-length: {len(body)}\r\n\r\n"
     ).encode()
-    service.process.send_signal(signal.SIGSTOP)  # or an answer may be quicker than the client's hanging up
+    service.process.send_signal(signal.SIGSTOP)  # so that the response cannot precede the disconnect
     try:
         for _ in range(30):
             service.raw(head + body).close()
@@ -164,7 +164,7 @@ def test_who_hung_up_at_the_last_moment_gives_back(service: Running) -> None:
     assert {task["failures"] for task in tasks} == {0}
 
 
-def test_a_keyed_claim_survives_a_lost_answer(service: Running) -> None:
+def test_an_idempotent_claim_survives_a_lost_response(service: Running) -> None:
     """With an idempotency key, a disconnected client's lease is kept and returned to its retry."""
     service.queue("keyed")
     task_id = service.enqueue("keyed")
@@ -179,76 +179,76 @@ def test_a_keyed_claim_survives_a_lost_answer(service: Running) -> None:
 
 def test_pending_claims_are_bounded(tmp_path: Path) -> None:
     """Too many waiting claims give a definite 429 with `Retry-After`. Heartbeats are unaffected."""
-    with serving(tmp_path, TESSERA_MAX_PENDING_CLAIMS="3") as own:
-        own.queue("q")
-        task_id = own.enqueue("q")
-        own.claim("q")
-        asides = [waiting(own, "q", 3) for _ in range(3)]
-        refused = own.claim("q", wait_seconds=3)
+    with serving(tmp_path, TESSERA_MAX_PENDING_CLAIMS="3") as own_service:
+        own_service.queue("q")
+        task_id = own_service.enqueue("q")
+        own_service.claim("q")
+        background_calls = [waiting(own_service, "q", 3) for _ in range(3)]
+        refused = own_service.claim("q", wait_seconds=3)
         assert (refused.status, refused.code, refused.json["definite"]) == (429, "rate_limited", True)
         assert int(refused.headers["retry-after"]) >= 1
-        assert own.post("/v1/tasks/heartbeat", {"task_id": task_id, "fencing_token": 1}).status == 200
-        assert own.claim("q").status == 204
-        assert {aside.result().status for aside in asides} == {204}
+        assert own_service.post("/v1/tasks/heartbeat", {"task_id": task_id, "fencing_token": 1}).status == 200
+        assert own_service.claim("q").status == 204
+        assert {background_call.result().status for background_call in background_calls} == {204}
 
 
-def test_a_claims_turn_has_a_deadline(tmp_path: Path) -> None:
+def test_a_queued_claim_has_a_deadline(tmp_path: Path) -> None:
     """While the store is locked, queued claims get a definite 429 at their deadline. Admitted ones finish
     later.
     """
-    with serving(tmp_path, TESSERA_CLAIM_DEADLINE_SECONDS="0.5") as own:
-        own.queue("q")
-        own.get("/v1/queues")
-        other = sqlite3.connect(own.store, isolation_level=None)
+    with serving(tmp_path, TESSERA_CLAIM_DEADLINE_SECONDS="0.5") as own_service:
+        own_service.queue("q")
+        own_service.get("/v1/queues")
+        other = sqlite3.connect(own_service.store, isolation_level=None)
         other.execute("begin immediate")
-        asides = [Aside(own.claim, "q") for _ in range(CONCURRENT_CLAIMS)]
+        background_calls = [Aside(own_service.claim, "q") for _ in range(CONCURRENT_CLAIMS)]
         time.sleep(0.5)
-        refused = own.claim("q")
+        refused = own_service.claim("q")
         other.execute("rollback")
         other.close()
 
         assert (refused.status, refused.code, refused.json["definite"]) == (429, "rate_limited", True)
         assert int(refused.headers["retry-after"]) >= 1
-        assert {aside.result().status for aside in asides} == {204}
+        assert {background_call.result().status for background_call in background_calls} == {204}
 
 
-def test_a_quota_is_the_operators_choice(tmp_path: Path) -> None:
+def test_the_claim_rate_limit_applies_per_key(tmp_path: Path) -> None:
     """TESSERA_CLAIMS_PER_MINUTE limits each key separately."""
-    with serving(tmp_path, TESSERA_CLAIMS_PER_MINUTE="5") as own:
-        own.queue("q")
-        assert [own.claim("q").status for _ in range(6)] == [204] * 5 + [429]
+    with serving(tmp_path, TESSERA_CLAIMS_PER_MINUTE="5") as own_service:
+        own_service.queue("q")
+        assert [own_service.claim("q").status for _ in range(6)] == [204] * 5 + [429]
         body = {"queue": "q", "worker": "w"}
-        assert own.post("/v1/tasks/claim", body, key=own.key()).status == 204
+        assert own_service.post("/v1/tasks/claim", body, key=own_service.key()).status == 204
 
 
-def test_a_look_waits_for_a_tasks_end(service: Running) -> None:
+def test_a_long_poll_waits_for_a_task_to_finish(service: Running) -> None:
     """`?wait=` returns when the task finishes, immediately if it already has, or else at the timeout."""
     service.queue("ends")
     task_id = service.enqueue("ends")
     assert service.get(f"/v1/tasks/{task_id}?wait=0.2").json["state"] == "ready"
-    aside = Aside(service.get, f"/v1/tasks/{task_id}?wait=20")
+    background_call = Aside(service.get, f"/v1/tasks/{task_id}?wait=20")
     time.sleep(0.2)
     service.claim("ends")
-    assert aside.is_alive()
+    assert background_call.is_alive()
     start = time.monotonic()
     done = {"task_id": task_id, "fencing_token": 1}
     service.post("/v1/tasks/submit", done, headers={"idempotency-key": "ends"})
-    assert aside.result().json["state"] == "done"
+    assert background_call.result().json["state"] == "done"
     assert service.get(f"/v1/tasks/{task_id}?wait=20").json["state"] == "done"
     assert time.monotonic() - start < 2
     assert service.get("/v1/tasks/none?wait=20").code == "not_found"
 
 
-def test_a_poll_waits_for_a_feed(service: Running) -> None:
+def test_a_long_poll_waits_for_feed_items(service: Running) -> None:
     """`?wait=` on a feed returns when there are items, or empty at the timeout. The feed may be new."""
     empty = service.get("/v1/feeds/news?wait=0.2")
     assert (empty.status, empty.json["items"], empty.json["next"]) == (200, [], 0)
-    aside = Aside(service.get, "/v1/feeds/news?wait=20")
+    background_call = Aside(service.get, "/v1/feeds/news?wait=20")
     other = Aside(service.get, "/v1/feeds/other?wait=1")
     time.sleep(0.2)
     start = time.monotonic()
     assert service.post("/v1/feeds/news", {"payload": {"a": 1}}).status == 201
-    assert [item["payload"] for item in aside.result().json["items"]] == [{"a": 1}]
+    assert [item["payload"] for item in background_call.result().json["items"]] == [{"a": 1}]
     assert service.get("/v1/feeds/news?wait=20").json["next"] == 1
     assert time.monotonic() - start < 2
     assert other.result().json["items"] == []

@@ -10,36 +10,36 @@ from tessera.queue.models import Claim, Empty
 from tessera.service.waiting_claims import WaitingClaims
 from tessera.storage.port import CommitSummary
 
-ASK = Claim(worker="w", queue="q", wait_seconds=20)
-NEWS = CommitSummary(ready=frozenset({"q"}))
+REQUEST = Claim(worker="w", queue="q", wait_seconds=20)
+NOTIFICATION = CommitSummary(ready=frozenset({"q"}))
 
 
-def test_news_that_meets_a_try_under_way_is_not_lost() -> None:
+def test_a_notification_during_an_attempt_is_not_lost() -> None:
     """A task that arrives during an attempt triggers another attempt immediately, not at the next poll."""
 
-    async def scene() -> tuple[Any, int]:
+    async def scenario() -> tuple[Any, int]:
         tries: list[asyncio.Future[Any]] = []
 
-        async def attempt(caller: Caller, ask: Claim) -> Any:
+        async def attempt(caller: Caller, request: Claim) -> Any:
             tries.append(asyncio.get_running_loop().create_future())
             return await tries[-1]
 
-        room = WaitingClaims(attempt, lambda caller, ask, answer: None)
-        waiting = asyncio.ensure_future(room.wait(OWNER, ASK, room.mark(ASK)))
+        claims = WaitingClaims(attempt, lambda caller, request, result: None)
+        waiting = asyncio.ensure_future(claims.wait(OWNER, REQUEST, claims.mark(REQUEST)))
         await asyncio.sleep(0)
-        room.on_commit(NEWS)  # of a task that somebody else gets
+        claims.on_commit(NOTIFICATION)  # announces a task that another worker gets
         await asyncio.sleep(0)
-        room.on_commit(NEWS)
+        claims.on_commit(NOTIFICATION)
         tries[0].set_result(Empty(retry_after_seconds=1))
         for _ in range(5):
             await asyncio.sleep(0)
         assert len(tries) == 2
-        tries[1].set_result(Empty(retry_after_seconds=1))  # no more news, so no more tries
+        tries[1].set_result(Empty(retry_after_seconds=1))  # no new notification, so no retry
         for _ in range(5):
             await asyncio.sleep(0)
-        room.on_commit(NEWS)
+        claims.on_commit(NOTIFICATION)
         await asyncio.sleep(0)
         tries[-1].set_result("a lease")
         return await waiting, len(tries)
 
-    assert asyncio.run(scene()) == ("a lease", 3)
+    assert asyncio.run(scenario()) == ("a lease", 3)

@@ -22,7 +22,7 @@ Act = Callable[[Client], Awaitable[Any]]
 
 async def session(
     service: Running,
-    act: Act,
+    action: Act,
     mode: str = STATELESS,
     key: str | None = None,
     path: str = "/mcp",
@@ -33,12 +33,12 @@ async def session(
     async with httpx2.AsyncClient(headers=sent, timeout=40) as http:
         transport = streamable_http_client(f"http://{HOST}:{service.port}{path}", http_client=http)
         async with Client(transport, mode=mode) as client:
-            return await act(client)
+            return await action(client)
 
 
-def talk(service: Running, act: Act, mode: str = STATELESS, key: str | None = None, **headers: str) -> Any:
+def talk(service: Running, action: Act, mode: str = STATELESS, key: str | None = None, **headers: str) -> Any:
     """Run `act` with a new official client from a synchronous test."""
-    return asyncio.run(session(service, act, mode, key, **headers))
+    return asyncio.run(session(service, action, mode, key, **headers))
 
 
 def call(service: Running, tool: str, *, mode: str = STATELESS, key: str | None = None, **given: Any) -> Any:
@@ -64,9 +64,9 @@ def refused(result: Any) -> dict[str, Any]:
 
 def post(service: Running, method: str, params: Any = None, *, key: str = "admin", **headers: str) -> Reply:
     """Post one raw message in a revision with a handshake. Underscores in header names become hyphens."""
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    extra = {name.replace("_", "-"): value for name, value in headers.items()}
     message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params or {}}
-    return service.post("/mcp", message, key=key, headers={**ACCEPT, **named})
+    return service.post("/mcp", message, key=key, headers={**ACCEPT, **extra})
 
 
 def hold(service: Running, queue: str, key: str | None = None) -> dict[str, Any]:
@@ -77,6 +77,6 @@ def hold(service: Running, queue: str, key: str | None = None) -> dict[str, Any]
     return lease
 
 
-def of(lease: dict[str, Any], **more: Any) -> dict[str, Any]:
+def of(lease: dict[str, Any], **extra: Any) -> dict[str, Any]:
     """Return the arguments that identify a lease."""
-    return {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"], **more}
+    return {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"], **extra}

@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tests.storage.forked import make_store
-from tests.storage.sound import sound
+from tests.storage.verified_store import verified_store
 
 
 @pytest.fixture
@@ -21,5 +21,5 @@ def path(tmp_path: Path) -> str:
 @pytest.fixture
 def store(dsn: str) -> Iterator[tessera.Tessera]:
     """A PostgreSQL store with the queue `q`, verified after the test."""
-    with sound(dsn) as store:
+    with verified_store(dsn) as store:
         yield store

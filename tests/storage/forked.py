@@ -14,7 +14,7 @@ import apsw
 import tessera
 from tessera.library import Tessera
 
-PATIENCE_SECONDS = 20  # how long to wait for a child's output
+TIMEOUT_SECONDS = 20  # how long to wait for a child's output
 
 
 class Child:
@@ -49,7 +49,7 @@ class Child:
         """Wait for the child to exit and return its result. A child that hangs is killed."""
         text = b""
         while not text.endswith(b"\n"):
-            ready, _, _ = select.select([self._from_child], [], [], PATIENCE_SECONDS)
+            ready, _, _ = select.select([self._from_child], [], [], TIMEOUT_SECONDS)
             if not ready:
                 os.kill(self._pid, signal.SIGKILL)
             if not (piece := os.read(self._from_child, 65_536)):

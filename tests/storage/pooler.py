@@ -26,13 +26,13 @@ class Pooler:
     through `to_lend` server connections.
     """
 
-    def __init__(self, dsn: str, *, by_the_transaction: bool, port: int = 0, to_lend: int = 1) -> None:
+    def __init__(self, dsn: str, *, by_the_transaction: bool, port: int = 0, pool_size: int = 1) -> None:
         self.is_full = self._is_over = False
         self.kept_waiting = threading.Event()
         self._dsn = dsn
         self._connections: list[psycopg.Connection[tuple[object, ...]]] = []
         self._ends: list[socket.socket] = []
-        self._shared = [self._server() for _ in range(to_lend if by_the_transaction else 0)]
+        self._shared = [self._server() for _ in range(pool_size if by_the_transaction else 0)]
         self._turn = 0
         self._lent = threading.Lock()
         self._listening = socket.create_server(("127.0.0.1", port))
@@ -76,7 +76,7 @@ class Pooler:
             _exactly(client, struct.unpack("!I", _exactly(client, 4))[0] - 4)
             parameters = [
                 _frame(b"S", f"{name}\0off\0".encode()) for name in _PARAMETERS[-2:]
-            ]  # or libpq queries them
+            ]  # without these, libpq would query them
             client.sendall(b"".join([_frame(b"R", b"\0\0\0\0"), *parameters, _frame(b"Z", b"I")]))
             self.kept_waiting.set()
 
@@ -136,7 +136,7 @@ def _message(end: socket.socket) -> tuple[bytes, bytes]:
 def _exactly(end: socket.socket, size: int) -> bytes:
     data = b""
     while len(data) < size:
-        if not (more := end.recv(size - len(data))):
+        if not (extra := end.recv(size - len(data))):
             raise EOFError
-        data += more
+        data += extra
     return data

@@ -33,7 +33,7 @@ def writer(tmp_path: Path, world: World) -> Writer:
 
 
 @pytest.mark.parametrize("name", HOT)
-def test_hot_plans(writer: Writer, name: str) -> None:
+def test_hot_queries_use_an_index(writer: Writer, name: str) -> None:
     """The queries of claims and submits use an index, with no table scan or sort."""
     statement = writer.prepared[name]
     plan = [
@@ -108,7 +108,7 @@ def written(package: Path, stem: str, text: str) -> None:
     (package / "core" / f"{stem}.sql").write_text(text)
 
 
-def test_a_name_is_used_once(tmp_path: Path) -> None:
+def test_a_duplicate_statement_name_is_rejected(tmp_path: Path) -> None:
     """A duplicate statement name is rejected."""
     written(tmp_path, "statements", "-- name: x\n-- One.\nselect 1;\n-- name: x\n-- Two.\nselect 2;\n")
 
@@ -116,7 +116,7 @@ def test_a_name_is_used_once(tmp_path: Path) -> None:
         catalogue.load(["core"], package=tmp_path)
 
 
-def test_a_dialect_replaces_by_name(tmp_path: Path) -> None:
+def test_a_dialect_overrides_statements_by_name(tmp_path: Path) -> None:
     """A dialect overrides statements by name, and an override of an unknown name is rejected."""
     other = Dialect("other", "$", (("cross join", "join"),))
     written(tmp_path, "statements", "-- name: x\n-- One.\nselect :b, :a, :b;\n")

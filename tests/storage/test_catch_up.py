@@ -61,7 +61,7 @@ def test_an_older_store_is_indexed_by_the_reaper(old: Path, world: World) -> Non
         assert file.execute("select count(*) from meta where name = 'catch_up'").get == 0
 
 
-def test_writes_during_indexing(old: Path, world: World) -> None:
+def test_writes_during_indexing_are_kept(old: Path, world: World) -> None:
     """Writes made before indexing finishes are searchable immediately and are not overwritten."""
     with tessera.open(str(old), runtime=world.runtime()) as store:
         store.put_record("notes", "n-3", {"title": "rewritten"}, 1)
@@ -73,7 +73,7 @@ def test_writes_during_indexing(old: Path, world: World) -> None:
         assert store.verify().ok
 
 
-def test_a_workspaces_work_is_not_indexed(tmp_path: Path, world: World) -> None:
+def test_workspace_tasks_are_not_indexed(tmp_path: Path, world: World) -> None:
     """The brief of a workspace's dead task stays out of the index after an upgrade."""
     path = tmp_path / "old.db"
     with tessera.open(str(path), runtime=world.runtime()) as store:
@@ -86,7 +86,7 @@ def test_a_workspaces_work_is_not_indexed(tmp_path: Path, world: World) -> None:
     with tessera.open(str(path), runtime=world.runtime()) as store:
         store.reap()
         assert store.match_reflex("polish the brass lanterns").warnings == []
-        assert [one.ref for one in store.search_nouns("lite")] == [f"negative.knowledge/{lease.task_id}"]
+        assert [hit.ref for hit in store.search_nouns("lite")] == [f"negative.knowledge/{lease.task_id}"]
 
 
 def test_damage_does_not_stop_indexing(old: Path, world: World) -> None:

@@ -22,7 +22,7 @@ from tessera.queue.models import AskCounts
 from tessera.storage.sqlite import checkpoints, wal
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.loop_engine import LoopEngine
-from tests.storage.playing import SPEC, play
+from tests.storage.loop_scenarios import SPEC, run_scenario
 
 
 def test_a_long_wal_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -44,10 +44,10 @@ def test_a_long_wal_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         assert pages == sorted(pages)
 
     pages: list[int] = []
-    play(tmp_path, real_runtime(), scenario)
+    run_scenario(tmp_path, real_runtime(), scenario)
 
 
-def test_a_failed_sync_of_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_database_sync_ends_the_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After a failed database sync, the process exits before the WAL can restart."""
     ended: SimpleQueue[str] = SimpleQueue()
     monkeypatch.setattr(checkpoints, "exit_process", ended.put)
@@ -61,10 +61,10 @@ def test_a_failed_sync_of_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         await engine.submit(enqueue, OWNER, SPEC)
         assert "could not sync" in ended.get(timeout=30)
 
-    play(tmp_path, real_runtime(), scenario)
+    run_scenario(tmp_path, real_runtime(), scenario)
 
 
-def test_the_log_stays_short_under_readers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_wal_stays_short_under_readers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The WAL is truncated after a long reader finishes, even while short queries continue."""
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 20)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 18)
@@ -85,7 +85,7 @@ def test_the_log_stays_short_under_readers(tmp_path: Path, monkeypatch: pytest.M
                 break
         assert log.stat().st_size < 2 << 20
 
-    play(tmp_path, real_runtime(), scenario)
+    run_scenario(tmp_path, real_runtime(), scenario)
 
 
 def test_wal_restarts_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -125,12 +125,12 @@ def test_a_long_reader_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 20)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)
-    log, stood = tmp_path / "s.db-wal", list[object]()
-    stand = LoopEngine._requeue
+    log, requeued = tmp_path / "s.db-wal", list[object]()
+    requeue = LoopEngine._requeue
 
     def note(engine: LoopEngine, *args: Any) -> None:
-        stood.append(args)
-        stand(engine, *args)
+        requeued.append(args)
+        requeue(engine, *args)
 
     async def scenario(engine: LoopEngine) -> None:
         reader = apsw.Connection(str(tmp_path / "s.db"))
@@ -141,7 +141,7 @@ def test_a_long_reader_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.Mon
         monkeypatch.setattr(LoopEngine, "_requeue", note)
         for _ in range(400):
             await engine.submit(enqueue, OWNER, SPEC)
-        assert stood == []
+        assert requeued == []
         reader.close()
 
-    play(tmp_path, real_runtime(), scenario)
+    run_scenario(tmp_path, real_runtime(), scenario)

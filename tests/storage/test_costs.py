@@ -15,10 +15,10 @@ from benchmarks import pages
 @pytest.fixture(scope="module")
 def stores(tmp_path_factory: pytest.TempPathFactory) -> Any:
     """A small and a large store with finished tasks, records and objects."""
-    folder: Path = tmp_path_factory.mktemp("costs")
+    directory: Path = tmp_path_factory.mktemp("costs")
     with (
-        pages.store(str(folder / "small.db"), 200) as small,
-        pages.store(str(folder / "large.db"), 4_000) as large,
+        pages.store(str(directory / "small.db"), 200) as small,
+        pages.store(str(directory / "large.db"), 4_000) as large,
     ):
         yield small, large
 

@@ -47,7 +47,7 @@ def test_a_full_disk_is_reported(tmp_path: Path, world: World, caplog: pytest.Lo
         assert store.counts(recount=True).queues["q"].ready == 1
 
 
-def test_many_small_commits_keep_the_log_short(
+def test_many_small_commits_keep_the_wal_short(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Many small commits trigger a checkpoint, so the WAL restarts."""
@@ -121,7 +121,7 @@ def read_all(path: str) -> None:
         store.tasks(limit=1_000)
 
 
-def test_a_killed_process_leaves_a_whole_store(tmp_path: Path) -> None:
+def test_a_killed_process_loses_no_acknowledged_write(tmp_path: Path) -> None:
     """A process that exits without closing loses no acknowledged write."""
     path = str(tmp_path / "s.db")
     code = (
@@ -149,14 +149,14 @@ with tessera.open(sys.argv[1]) as store:
 """
 
 
-def test_a_system_without_fdatasync(tmp_path: Path) -> None:
+def test_a_store_works_without_fdatasync(tmp_path: Path) -> None:
     """With only the system calls of macOS, a store opens and each write flushes the drive's cache."""
     subprocess.run([sys.executable, "-c", AS_ON_MACOS, str(tmp_path / "s.db")], check=True)
     with tessera.open(str(tmp_path / "s.db")) as store:
         assert store.counts(recount=True).queues["q"].ready == 1
 
 
-def test_a_disk_that_has_become_read_only(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_only_disk_fails_writes_but_not_reads(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """On a read-only disk, writes fail, reads work and the health check fails, until the disk recovers."""
 
     def pwrite(*_: object) -> int:
@@ -188,7 +188,7 @@ with tessera.open(sys.argv[1]) as store:
 """
 
 
-def test_a_store_that_may_only_be_read(path: str) -> None:
+def test_a_store_can_be_read_without_write_permission(path: str) -> None:
     """A user with read-only access can read everything, and writes are rejected."""
     files = [Path(path + end) for end in ("", "-wal", "-shm")]
     with tessera.open(path) as store:

@@ -31,7 +31,7 @@ def shape(connection: apsw.Connection) -> list[object]:
     return [columns, flags, indexes]
 
 
-def test_a_migrated_store_ends_like_a_new_one() -> None:
+def test_a_migrated_schema_matches_a_new_one() -> None:
     """All migrations in order give the schema that a new store starts with."""
     new, migrated = apsw.Connection(":memory:"), apsw.Connection(":memory:")
     new.execute(migrate.schema(migrate.migrations()))
@@ -70,14 +70,14 @@ def test_migrations_only_add() -> None:
     for version, _, text in migrate.migrations():
         sql = re.sub(r"--.*", "", text)
         for statement in filter(None, map(str.split, sql.split(";"))):
-            verb, name = statement[:2]
-            if verb == "drop":
+            operation, name = statement[:2]
+            if operation == "drop":
                 assert f"create {name} {statement[2]} " in sql, version
                 assert name == "index" or sql.index(f"create table {statement[2]} ") < sql.index("drop table")
-            elif verb == "update":
+            elif operation == "update":
                 assert name in UPDATED.get(version, ()), version
             else:
-                assert verb in {"create", "alter", "insert"}, version
+                assert operation in {"create", "alter", "insert"}, version
                 assert "drop" not in statement, version
 
 
@@ -86,16 +86,16 @@ def test_an_older_store_is_migrated_when_opened(tmp_path: Path, world: World) ->
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
         store.define_queue("kept")
-    folder = tmp_path / "migrations"
-    folder.mkdir()
+    directory = tmp_path / "migrations"
+    directory.mkdir()
     known = migrate.migrations()
     for version, name, text in known:
-        (folder / f"{version:04d}_{name}.sql").write_text(text)
-    (folder / f"{len(known) + 1:04d}_more.sql").write_text("create table more (a integer) strict;")
-    (folder / f"{len(known) + 2:04d}_column.sql").write_text("alter table more add column b text;")
+        (directory / f"{version:04d}_{name}.sql").write_text(text)
+    (directory / f"{len(known) + 1:04d}_more.sql").write_text("create table more (a integer) strict;")
+    (directory / f"{len(known) + 2:04d}_column.sql").write_text("alter table more add column b text;")
     connection = apsw.Connection(path)
-    migrate.migrate(connection, world.runtime(), folder)
-    migrate.migrate(connection, world.runtime(), folder)
+    migrate.migrate(connection, world.runtime(), directory)
+    migrate.migrate(connection, world.runtime(), directory)
 
     assert [row[1] for row in connection.execute("pragma table_info(more)")] == ["a", "b"]
     assert [row[0] for row in connection.execute("select version from migrations order by 1")] == list(
@@ -104,20 +104,20 @@ def test_an_older_store_is_migrated_when_opened(tmp_path: Path, world: World) ->
     assert connection.execute("select name from queues").get == "kept"
 
 
-def test_a_migration_that_fails_leaves_no_trace(tmp_path: Path, world: World) -> None:
+def test_a_failed_migration_is_rolled_back(tmp_path: Path, world: World) -> None:
     """A failing migration is rolled back with its record, and earlier ones remain."""
     path = str(tmp_path / "s.db")
     tessera.open(path, runtime=world.runtime()).close()
-    folder = tmp_path / "migrations"
-    folder.mkdir()
+    directory = tmp_path / "migrations"
+    directory.mkdir()
     known = migrate.migrations()
     for version, name, text in known:
-        (folder / f"{version:04d}_{name}.sql").write_text(text)
-    (folder / f"{len(known) + 1:04d}_good.sql").write_text("create table good (a integer) strict;")
-    (folder / f"{len(known) + 2:04d}_bad.sql").write_text("create table bad (a integer); create tab;")
+        (directory / f"{version:04d}_{name}.sql").write_text(text)
+    (directory / f"{len(known) + 1:04d}_good.sql").write_text("create table good (a integer) strict;")
+    (directory / f"{len(known) + 2:04d}_bad.sql").write_text("create table bad (a integer); create tab;")
     connection = apsw.Connection(path)
     with pytest.raises(apsw.SQLError):
-        migrate.migrate(connection, world.runtime(), folder)
+        migrate.migrate(connection, world.runtime(), directory)
 
     assert connection.execute("select max(version) from migrations").get == len(known) + 1
     assert connection.execute("select count(*) from sqlite_schema where name = 'bad'").get == 0
@@ -145,7 +145,7 @@ def test_a_newer_store_is_rejected(tmp_path: Path, world: World) -> None:
     assert Path(path).read_bytes() == before
 
 
-def test_a_store_upgraded_under_a_process_says_so(tmp_path: Path) -> None:
+def test_an_upgrade_by_another_process_is_reported(tmp_path: Path) -> None:
     """After a newer version adds columns to an open store, operations fail clearly and change nothing."""
     path = str(tmp_path / "s.db")
     with tessera.open(path) as store:
@@ -194,7 +194,7 @@ def test_non_file_paths_are_rejected(path: str) -> None:
     assert raised.value.code == "invalid_request"
 
 
-def test_a_link_to_a_store(tmp_path: Path) -> None:
+def test_a_symlink_and_its_target_are_the_same_store(tmp_path: Path) -> None:
     """A symlink and its target are the same store, for opening, backup and restore."""
     (tmp_path / "disk").mkdir()
     link, file = tmp_path / "link.db", tmp_path / "disk" / "s.db"
@@ -210,7 +210,7 @@ def test_a_link_to_a_store(tmp_path: Path) -> None:
     assert link.is_symlink()
 
 
-def test_a_store_stays_where_it_was_opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_relative_path_survives_a_directory_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A store opened by a relative path keeps working after the working directory changes."""
     monkeypatch.chdir(tmp_path)
     with tessera.open("s.db") as store:
@@ -283,7 +283,7 @@ def test_time_never_runs_backwards(tmp_path: Path, world: World) -> None:
         assert store.events()[-1].at >= instants[-1]
 
 
-def test_two_processes_open_a_new_file_at_once(tmp_path: Path) -> None:
+def test_concurrent_opens_create_one_store(tmp_path: Path) -> None:
     """Eight processes that open a new file concurrently create one valid store."""
     path = str(tmp_path / "s.db")
     code = f"import tessera, sys; s = tessera.open({path!r}); s.define_queue(sys.argv[1]); s.close()"

@@ -32,9 +32,9 @@ def test_corrupt_blobs_are_never_returned(tmp_path: Path, caplog: pytest.LogCapt
     for number in range(FLIPS):
         page = chance.choice(trees if number % 3 == 0 else pages)
         byte = chance.randrange(4 if number % 5 == 0 else PAGE)  # the first four point to the next page
-        spoiled = bytearray(whole)
-        spoiled[(page - 1) * PAGE + byte] ^= 1 << chance.randrange(8)
-        path.write_bytes(spoiled)
+        corrupted = bytearray(whole)
+        corrupted[(page - 1) * PAGE + byte] ^= 1 << chance.randrange(8)
+        path.write_bytes(corrupted)
         caplog.clear()
         with tessera.open(str(path), runtime=world.runtime()) as store:
             try:

@@ -14,16 +14,16 @@ from tessera.core.errors import TesseraError
 from tessera.library import Tessera
 from tests.storage.forked import Child, holds, put
 
-ACTS: dict[str, Callable[[Tessera], object]] = {
+ACTIONS: dict[str, Callable[[Tessera], object]] = {
     "verb": lambda store: put(store),
     "look": lambda store: store.counts(),
     "key": lambda store: store.as_key("secret").queues(),
 }
 
 
-@pytest.mark.parametrize("act", ACTS)
+@pytest.mark.parametrize("action", ACTIONS)
 @pytest.mark.parametrize("used", [False, True], ids=["unused", "used"])
-def test_a_child_is_rejected_its_parent_s_store(path: str, act: str, used: bool) -> None:
+def test_a_child_cannot_use_its_parents_store(path: str, action: str, used: bool) -> None:
     """Every call in the child fails immediately with a definite `unavailable` that says what to do."""
     with tessera.open(path) as store:
         if used:
@@ -33,7 +33,7 @@ def test_a_child_is_rejected_its_parent_s_store(path: str, act: str, used: bool)
             found = []
             for _ in range(3):
                 with pytest.raises(TesseraError) as caught:
-                    ACTS[act](store)
+                    ACTIONS[action](store)
                 found.append(f"{caught.value.code}, {caught.value.definite}: {caught.value.detail}")
             (output,) = set(found)
             return output
@@ -90,7 +90,7 @@ def test_a_child_reopens_the_store(path: str) -> None:
 
 
 @pytest.mark.parametrize("again", [False, True], ids=["closed", "opened again"])
-def test_a_child_outlives_its_parent_s_store(path: str, again: bool) -> None:
+def test_a_childs_writes_survive_the_parent_closing(path: str, again: bool) -> None:
     """The child's writes survive when the parent closes, and possibly reopens, its store."""
     store = tessera.open(path)
     put(store), store.counts()
@@ -117,7 +117,7 @@ def test_a_child_outlives_its_parent_s_store(path: str, again: bool) -> None:
     holds(path, 113 if again else 13)
 
 
-def test_a_child_and_its_child(path: str) -> None:
+def test_a_grandchild_cannot_use_the_childs_store(path: str) -> None:
     """A grandchild cannot use a store that the child opened."""
     with tessera.open(path) as store:
 
@@ -133,7 +133,7 @@ def test_a_child_and_its_child(path: str) -> None:
     holds(path, 4)
 
 
-def test_a_fork_in_the_middle_of_work(path: str) -> None:
+def test_a_fork_during_concurrent_use_is_safe(path: str) -> None:
     """A fork while other threads use the store neither deadlocks the child nor disturbs those threads."""
     with tessera.open(path) as store:
         done = threading.Event()

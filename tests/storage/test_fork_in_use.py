@@ -16,10 +16,10 @@ from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import LoopThread
 from tests.storage.forked import Child, holds, put
 
-BARRED = "Unavailable: this process was forked from one that had the store open and was using it"
+FORK_ERROR = "Unavailable: this process was forked from one that had the store open and was using it"
 
 
-def test_a_child_of_a_service(path: str) -> None:
+def test_a_child_of_a_service_cannot_open_its_store(path: str) -> None:
     """After a fork from an event-loop engine, the child can neither use nor reopen the file, by any name."""
     engine = LoopThread(path, real_runtime())
     loop_store = Tessera(LocalTransport(engine, real_runtime()))
@@ -31,8 +31,8 @@ def test_a_child_of_a_service(path: str) -> None:
         with tessera.open(name) as own:
             return put(own)
 
-    assert Child(lambda _: tries(path)).output().startswith(BARRED)
-    assert Child(lambda _: tries(alias)).output().startswith(BARRED)
+    assert Child(lambda _: tries(path)).output().startswith(FORK_ERROR)
+    assert Child(lambda _: tries(alias)).output().startswith(FORK_ERROR)
     detail = Child(lambda _: str(engine.engine.submit(None).exception().detail)).output()
     assert detail.startswith("a forked process cannot use its parent's store")
     assert Child(lambda _: str(engine.engine.close())).output() == "None"
@@ -41,7 +41,9 @@ def test_a_child_of_a_service(path: str) -> None:
     holds(path, 3)
 
 
-def test_a_fork_inside_a_query(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_child_forked_in_a_query_cannot_reopen_the_store(
+    path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """After a fork inside a query, the child cannot reopen that file, but can open another."""
     monkeypatch.setattr("tessera.storage.sqlite.readers.LOOK_SECONDS_MAX", 0.01)
     other = f"{path}-other"
@@ -56,13 +58,13 @@ def test_a_fork_inside_a_query(path: str, monkeypatch: pytest.MonkeyPatch) -> No
 
     engine = DirectEngine(path, real_runtime())
     output = engine.read(forks)
-    assert output[0].startswith(BARRED)
+    assert output[0].startswith(FORK_ERROR)
     assert output[1] == "put"
     engine.close()
     holds(path, 1)
 
 
-def test_two_threads_fork_at_once(path: str) -> None:
+def test_concurrent_forks_are_serialized(path: str) -> None:
     """Concurrent forks are serialized. Every child is rejected, and the parent's store keeps working."""
     with tessera.open(path) as store:
         output: list[str] = []

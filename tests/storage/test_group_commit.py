@@ -7,7 +7,7 @@ import threading
 from tessera.storage.jobs import Job
 from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
 
-PATIENCE = 10.0  # seconds; more than any of these threads needs
+TIMEOUT_SECONDS = 10.0  # seconds; more than any of these threads needs
 
 
 def new_waiter() -> Waiter:
@@ -33,7 +33,7 @@ class Sleeper(threading.Thread):
 
     def became_leader(self) -> bool | None:
         """Wait for the thread to wake up, and return whether it became the leader."""
-        self.join(PATIENCE)
+        self.join(TIMEOUT_SECONDS)
         return self.leads
 
 
@@ -50,7 +50,7 @@ def test_the_leader_takes_all_waiters() -> None:
         assert sleeper.became_leader() is False
 
 
-def test_the_first_in_line_leads_next() -> None:
+def test_the_first_waiter_leads_next() -> None:
     """Leaving promotes the first waiter, and leaving twice promotes only one."""
     group, own = GroupCommit(), new_waiter()
     assert group.join(own)
@@ -91,18 +91,18 @@ def test_the_leader_waits_for_previous_followers() -> None:
     known = Sleeper(group, new_waiter())
     assert group.take(new_waiter(), 0) == [known.waiter]
 
-    comes_back = new_waiter()
-    later = threading.Timer(0.01, lambda: group.join(comes_back))
+    returning = new_waiter()
+    later = threading.Timer(0.01, lambda: group.join(returning))
     later.start()
-    assert group.take(new_waiter(), PATIENCE) == [comes_back]
+    assert group.take(new_waiter(), TIMEOUT_SECONDS) == [returning]
     assert group.take(new_waiter(), 0.001) == []
-    assert group.take(new_waiter(), PATIENCE) == []
+    assert group.take(new_waiter(), TIMEOUT_SECONDS) == []
     known.waiter.wake()
-    comes_back.wake()
-    later.join(PATIENCE)
+    returning.wake()
+    later.join(TIMEOUT_SECONDS)
 
 
-def test_an_interrupted_sleeper_leaves() -> None:
+def test_an_interrupted_waiter_leaves_the_queue() -> None:
     """A waiter that has left is neither batched nor promoted."""
     group, own = GroupCommit(), new_waiter()
     assert group.join(own)

@@ -26,20 +26,20 @@ from tessera.storage.sqlite.thread_engine import DirectEngine
 
 SPEC = TaskSpec(queue="q", kind="k", brief=Raw(b"{}"))
 # Signal handlers can run after these opcodes: function entry, call return and backward jump.
-LETS_IN = frozenset({"RESUME", "CALL", "CALL_FUNCTION_EX", "JUMP_BACKWARD"})
-PATIENCE = 10.0
+INTERRUPTIBLE_OPCODES = frozenset({"RESUME", "CALL", "CALL_FUNCTION_EX", "JUMP_BACKWARD"})
+TIMEOUT_SECONDS = 10.0
 
 
 class Interrupt:
     """Raises KeyboardInterrupt at the nth point where a signal could arrive in the given modules."""
 
-    def __init__(self, *modules: Any, place: int) -> None:
+    def __init__(self, *modules: Any, point: int) -> None:
         self._files = {module.__file__ for module in modules}
         self._before: dict[int, str] = {}  # each frame's last instruction
-        self._left = place
+        self._left = point
 
     @property
-    def came(self) -> bool:
+    def was_raised(self) -> bool:
         """True if the interrupt was raised."""
         return self._left <= 0
 
@@ -51,7 +51,7 @@ class Interrupt:
         if event == "opcode":
             last = self._before.get(id(frame))
             self._before[id(frame)] = dis.opname[frame.f_code.co_code[frame.f_lasti]]
-            if last is not None and (last in LETS_IN or "JUMP_BACKWARD" in last):
+            if last is not None and (last in INTERRUPTIBLE_OPCODES or "JUMP_BACKWARD" in last):
                 self._left -= 1
                 if self._left == 0:
                     raise KeyboardInterrupt
@@ -87,7 +87,7 @@ class Round:
 
     def __init__(self, engine: DirectEngine) -> None:
         self._engine = engine
-        self._started, self._go_on = threading.Event(), threading.Event()
+        self._started, self._resume = threading.Event(), threading.Event()
         self.outcomes: list[Any] = []
 
     def play(self, interrupt: Interrupt) -> None:
@@ -95,33 +95,33 @@ class Round:
         others = [threading.Thread(target=self._enqueue, daemon=True) for _ in range(2)]
         helpers = [
             threading.Thread(target=self._engine.submit, args=(self._lead,), daemon=True),
-            threading.Thread(target=self._let_come, args=(others,), daemon=True),
+            threading.Thread(target=self._start_others, args=(others,), daemon=True),
         ]
         helpers[0].start()
-        self._started.wait(PATIENCE)
+        self._started.wait(TIMEOUT_SECONDS)
         helpers[1].start()
         with traced(interrupt):
             self._engine.submit(_nothing)
-        if not self._go_on.is_set():  # interrupted before queueing, so queue a substitute
+        if not self._resume.is_set():  # interrupted before queueing, so queue a substitute
             threading.Thread(target=self._engine.submit, args=(_nothing,), daemon=True).start()
         for thread in [*helpers, *others]:
-            thread.join(PATIENCE)
+            thread.join(TIMEOUT_SECONDS)
             assert not thread.is_alive(), "a thread is stuck"
 
     def _lead(self, tx: Any, runtime: Any) -> None:
         self._started.set()
-        self._go_on.wait(PATIENCE)
+        self._resume.wait(TIMEOUT_SECONDS)
 
-    def _let_come(self, others: list[threading.Thread]) -> None:
-        self._until_in_line(1)
+    def _start_others(self, others: list[threading.Thread]) -> None:
+        self._wait_until_queued(1)
         for thread in others:
             thread.start()
-        self._until_in_line(3)
-        self._go_on.set()
+        self._wait_until_queued(3)
+        self._resume.set()
 
-    def _until_in_line(self, number: int) -> None:
+    def _wait_until_queued(self, number: int) -> None:
         pause = threading.Event()
-        for _ in range(int(PATIENCE / 0.0002)):
+        for _ in range(int(TIMEOUT_SECONDS / 0.0002)):
             if len(self._engine._group_commit) >= number:
                 return
             pause.wait(0.0002)
@@ -137,31 +137,31 @@ def _nothing(tx: Any, runtime: Any) -> None:
     """Do nothing, as an operation."""
 
 
-def test_an_interrupted_leader(engine: DirectEngine) -> None:
+def test_an_interrupted_leader_strands_no_follower(engine: DirectEngine) -> None:
     """Wherever the leader is interrupted, its followers get a result or an error, and counts stay correct."""
-    ready, place, came = 0, 0, True
-    while came:
-        place += 1
-        round_, interrupt = Round(engine), Interrupt(thread_engine, group_commit, place=place)
+    ready, point, was_raised = 0, 0, True
+    while was_raised:
+        point += 1
+        round_, interrupt = Round(engine), Interrupt(thread_engine, group_commit, point=point)
         round_.play(interrupt)
-        came = interrupt.came
+        was_raised = interrupt.was_raised
         errors = [outcome for outcome in round_.outcomes if isinstance(outcome, Unavailable)]
         counts = engine.read(queries.counts, OWNER, AskCounts(recount=True))
         assert counts.agree
         least = ready + 2 - len(errors)
         ready = counts.queues["q"].ready
         assert least <= ready <= least + sum(not error.definite for error in errors)
-    assert place > 50
+    assert point > 50
 
 
-def test_an_interrupted_query(engine: DirectEngine) -> None:
+def test_an_interrupted_query_leaves_a_usable_store(engine: DirectEngine) -> None:
     """Wherever a query is interrupted, later queries still work."""
-    place, came = 0, True
-    while came:
-        place += 1
-        interrupt = Interrupt(readers, place=place)
+    point, was_raised = 0, True
+    while was_raised:
+        point += 1
+        interrupt = Interrupt(readers, point=point)
         with traced(interrupt):
             engine.read(queries.counts, OWNER, AskCounts())
-        came = interrupt.came
-        assert engine.read(queries.counts, OWNER, AskCounts(recount=True)).agree, f"at place {place}"
-    assert place > 10
+        was_raised = interrupt.was_raised
+        assert engine.read(queries.counts, OWNER, AskCounts(recount=True)).agree, f"at point {point}"
+    assert point > 10

@@ -126,7 +126,7 @@ def test_a_service_on_postgres_closes_many_alerts_together(
 
     def wait_for(message_type: str, task_ids: list[str]) -> None:
         def reported() -> set[str]:
-            return {one for got in receiver.got if got.type == message_type for one in got.data["task_ids"]}
+            return {item for got in receiver.got if got.type == message_type for item in got.data["task_ids"]}
 
         receiver.wait(lambda _: reported() >= set(task_ids), 60)
 

@@ -28,7 +28,7 @@ from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import GATHER_VERBS_MAX, SPLIT_VERBS_MIN, LoopEngine
 from tessera.surface import SURFACE
 from tessera.testing import World
-from tests.storage.playing import SPEC, commits, play, slow_disk
+from tests.storage.loop_scenarios import SPEC, commits, run_scenario, slow_disk
 
 
 def test_turns_share_a_commit(tmp_path: Path, world: World) -> None:
@@ -43,7 +43,7 @@ def test_turns_share_a_commit(tmp_path: Path, world: World) -> None:
             await asyncio.sleep(0)
         assert (commits(world), seen) == (before + 1, ["commit.synced"] * GATHER_VERBS_MAX)
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
 def test_operations_of_a_turn_share_a_commit(
@@ -60,15 +60,15 @@ def test_operations_of_a_turn_share_a_commit(
         while world.reached.count("enqueue.written") < 100:
             await asyncio.sleep(0)
         ran.set()
-        answers = await pending
-        assert len({answer.task_id for answer in answers}) == 100
+        results = await pending
+        assert len({result.task_id for result in results}) == 100
         assert commits(world) == before + 2
         assert world.reached.count("commit.synced") == syncs + 2
         await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(SPLIT_VERBS_MIN - 1)))
         assert commits(world) == before + 3
         assert world.reached.count("commit.synced") == syncs + 3
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
 def test_claims_go_last(tmp_path: Path, world: World) -> None:
@@ -79,8 +79,8 @@ def test_claims_go_last(tmp_path: Path, world: World) -> None:
         await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))
         order: list[str] = []
 
-        def ask(name: str, *verb: Any) -> asyncio.Future[Any]:
-            future = engine.submit(*verb)
+        def ask(name: str, *operation: Any) -> asyncio.Future[Any]:
+            future = engine.submit(*operation)
             future.add_done_callback(lambda _: order.append(name))
             return future
 
@@ -92,7 +92,7 @@ def test_claims_go_last(tmp_path: Path, world: World) -> None:
         assert len({lease.task_id for lease in leases[:100]}) == 100
         return order
 
-    order = play(tmp_path, world.runtime(), scenario)
+    order = run_scenario(tmp_path, world.runtime(), scenario)
 
     assert order[0] == "early"
     assert order.index("late") < 1 + 3 * CLAIMS_PER_TURN_MAX
@@ -114,14 +114,14 @@ def test_no_result_before_the_sync(tmp_path: Path, world: World, monkeypatch: py
         first = [engine.submit(enqueue, OWNER, SPEC) for _ in range(2)]
         await asyncio.to_thread(entered.wait, 10)
         second = engine.submit(enqueue, OWNER, SPEC)
-        look = engine.read(queries.counts, OWNER, AskCounts())
-        done, _ = await asyncio.wait([*first, second, look], timeout=0.2)
+        query = engine.read(queries.counts, OWNER, AskCounts())
+        done, _ = await asyncio.wait([*first, second, query], timeout=0.2)
         assert not done
         disk.set()
         await asyncio.gather(*first, second)
-        assert (await look).queues["q"].ready in (2, 3)
+        assert (await query).queues["q"].ready in (2, 3)
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
 def test_a_failed_sync_ends_the_process(tmp_path: Path) -> None:
@@ -157,7 +157,7 @@ asyncio.run(main())
         ("", "rename(folder, folder + '-aside'); open(folder, 'w').close()"),
     ],
 )
-def test_a_store_that_is_taken_away_ends_the_process(tmp_path: Path, end: str, how: str) -> None:
+def test_removing_a_store_file_ends_the_process(tmp_path: Path, end: str, how: str) -> None:
     """The service exits if its database, -wal or -shm file is removed or replaced."""
     code = f"""
 import asyncio, os
@@ -185,7 +185,7 @@ def broken(tx: Any, runtime: Any) -> None:
     raise ZeroDivisionError
 
 
-def test_one_failing_operation_in_a_batch(
+def test_a_failing_operation_does_not_affect_its_batch(
     tmp_path: Path, world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A failing operation is rolled back without affecting the rest of its batch."""
@@ -201,7 +201,7 @@ def test_one_failing_operation_in_a_batch(
         assert await engine.read(lambda tx, runtime: tx.one("reaper_last_run")) is None
         return outcomes
 
-    first, bad, second = play(tmp_path, world.runtime(), scenario)
+    first, bad, second = run_scenario(tmp_path, world.runtime(), scenario)
 
     assert first.task_id != second.task_id
     assert type(bad) is TesseraError
@@ -223,10 +223,10 @@ def test_notifications_survive_a_failure_in_the_batch(tmp_path: Path, world: Wor
         assert [isinstance(item, TesseraError) for item in outcomes] == [False, True]
         assert [item.ready for item in seen] == [{"q"}]
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
-def test_many_tasks_become_due_together(tmp_path: Path, world: World) -> None:
+def test_a_large_due_backlog_is_spread_over_turns(tmp_path: Path, world: World) -> None:
     """2,000 tasks that become due together are processed over several turns, without blocking others."""
 
     async def scenario(engine: LoopEngine) -> None:
@@ -239,10 +239,10 @@ def test_many_tasks_become_due_together(tmp_path: Path, world: World) -> None:
         assert not claimed.done()
         assert (await claimed).fencing_token == 1
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
-def test_another_process_holds_the_lock(tmp_path: Path, world: World) -> None:
+def test_operations_queue_while_another_process_holds_the_lock(tmp_path: Path, world: World) -> None:
     """While another process holds the write lock, operations queue in order and the loop keeps running."""
 
     async def scenario(engine: LoopEngine) -> list[str]:
@@ -251,8 +251,8 @@ def test_another_process_holds_the_lock(tmp_path: Path, world: World) -> None:
         order: list[str] = []
         specs = [TaskSpec(queue="q", kind="k", brief=Raw(b"{}"), task_id=f"t{n}") for n in range(5)]
         requests = [engine.submit(enqueue, OWNER, spec) for spec in specs]
-        for ask in requests:
-            ask.add_done_callback(lambda done: order.append(done.result().task_id))
+        for request in requests:
+            request.add_done_callback(lambda done: order.append(done.result().task_id))
         turns = 0
         for _ in range(20):
             await asyncio.sleep(0.001)
@@ -263,7 +263,7 @@ def test_another_process_holds_the_lock(tmp_path: Path, world: World) -> None:
         await asyncio.gather(*requests)
         return order
 
-    assert play(tmp_path, world.runtime(), scenario) == [f"t{n}" for n in range(5)]
+    assert run_scenario(tmp_path, world.runtime(), scenario) == [f"t{n}" for n in range(5)]
 
 
 def test_a_long_held_lock_times_out(tmp_path: Path, world: World) -> None:
@@ -272,19 +272,19 @@ def test_a_long_held_lock_times_out(tmp_path: Path, world: World) -> None:
     async def scenario(engine: LoopEngine) -> None:
         holder = apsw.Connection(str(tmp_path / "s.db"))
         holder.execute("begin immediate")
-        ask = engine.submit(enqueue, OWNER, SPEC)
+        request = engine.submit(enqueue, OWNER, SPEC)
         await asyncio.sleep(0.01)  # long enough to find the lock taken
         world.pass_seconds(6)
         with pytest.raises(Unavailable) as raised:
-            await ask
+            await request
         assert raised.value.definite
         holder.execute("rollback")
         await engine.submit(enqueue, OWNER, SPEC)
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
-def test_a_second_process_is_never_served_stale(tmp_path: Path) -> None:
+def test_cached_data_is_never_stale_after_an_external_write(tmp_path: Path) -> None:
     """An operation sees another connection's writes, even if an earlier one cached the old data."""
 
     async def scenario(engine: LoopEngine) -> None:
@@ -296,7 +296,7 @@ def test_a_second_process_is_never_served_stale(tmp_path: Path) -> None:
         second = await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))
         assert (first.heartbeat_seconds, second.heartbeat_seconds) == (60, 7)
 
-    play(tmp_path, real_runtime(), scenario)
+    run_scenario(tmp_path, real_runtime(), scenario)
 
 
 def test_closing_finishes_queued_operations(tmp_path: Path, world: World) -> None:

@@ -43,12 +43,12 @@ def read_files(path: str) -> None:
         Path(path + end).read_bytes()
 
 
-@pytest.mark.parametrize("meddle", [query, read_files])
-def test_another_process_does_not_delete_the_wal(path: str, meddle: Callable[[str], None]) -> None:
+@pytest.mark.parametrize("interfere", [query, read_files])
+def test_another_process_does_not_delete_the_wal(path: str, interfere: Callable[[str], None]) -> None:
     """Another process that opens and closes the store does not delete the WAL that is still in use."""
     with tessera.open(path) as store:
         store.enqueue(queue="q", kind="k", brief={})
-        meddle(path)
+        interfere(path)
         subprocess.run([sys.executable, "-c", OPENS_AND_CLOSES, path], check=True)
         store.enqueue(queue="q", kind="k", brief={})
         assert os.path.exists(f"{path}-wal")
@@ -57,14 +57,14 @@ def test_another_process_does_not_delete_the_wal(path: str, meddle: Callable[[st
         assert store.counts(recount=True).queues["q"].ready == 3
 
 
-@pytest.mark.parametrize("meddle", [query, read_files])
-def test_two_processes_never_write_at_once(path: str, meddle: Callable[[str], None]) -> None:
+@pytest.mark.parametrize("interfere", [query, read_files])
+def test_two_processes_never_write_at_once(path: str, interfere: Callable[[str], None]) -> None:
     """A process that loses its POSIX locks during a transaction still excludes other writers."""
     program = [sys.executable, "-c", ENQUEUES, path, "1"]
 
     def slowly(tx: Any, _runtime: object) -> bool:
         tx.write("set_meta", name="slowly", value=1)
-        meddle(path)
+        interfere(path)
         assert other.stdout is not None
         other.stdout.readline()
         time.sleep(0.3)  # time for the other process to write, if it could
@@ -111,7 +111,7 @@ def test_wal_positions_detect_a_lost_snapshot(end: WalPosition, holds: bool) -> 
     ("end", "holds"),
     [(WalPosition(4, 2, 0, 0), True), (WalPosition(4, 2, 4, 4), False), (WalPosition(4, 3, 0, 0), False)],
 )
-def test_a_query_that_needs_no_wal_frames(end: WalPosition, holds: bool) -> None:
+def test_a_query_without_wal_frames_survives_one_restart(end: WalPosition, holds: bool) -> None:
     """A query that needs no WAL frames survives one restart, but not a checkpoint after it."""
     assert WalPosition(5, 1, 5, 5).holds(end) is holds
 

@@ -27,7 +27,7 @@ from tessera.testing import World
 from tessera.testing_postgres import Server, database
 
 
-def test_time_follows_the_database_and_never_falls() -> None:
+def test_time_follows_the_database_and_never_decreases() -> None:
     """Timestamps follow the database's clock, pause for small skew, and keep advancing after a jump back."""
     world = World(elapsed_us=0)
     clock = Clock(replace(world.runtime(), scripted=False))
@@ -144,20 +144,20 @@ def test_notification_payloads() -> None:
     """A notification names queues and tasks, or reports a general change if too large. Its sender ignores
     it.
     """
-    news = CommitSummary(
+    summary = CommitSummary(
         ready=frozenset({"q"}), events=[("submitted", "t_1"), ("heartbeat", "t_2"), ("heartbeat", "t_3")]
     )
-    text = encoded(news, "node-1")
+    text = encoded(summary, "node-1")
     assert text is not None
     assert decoded(text, "node-1") is None
     received = decoded(text, "node-2")
     assert received is not None
     assert received.ready == {"q"}
     assert sorted(received.events) == [("heartbeat", None), ("submitted", "t_1")]
-    much = encoded(CommitSummary(events=[("submitted", f"t_{n}") for n in range(1_000)]), "node-1")
-    assert much is not None
-    assert len(much) < NOTIFY_BYTES_MAX
-    assert decoded(much, "node-2") == EVERYTHING == decoded("of another version", "node-2")
+    oversized = encoded(CommitSummary(events=[("submitted", f"t_{n}") for n in range(1_000)]), "node-1")
+    assert oversized is not None
+    assert len(oversized) < NOTIFY_BYTES_MAX
+    assert decoded(oversized, "node-2") == EVERYTHING == decoded("of another version", "node-2")
     assert encoded(CommitSummary(), "node-1") is None
 
 

@@ -20,7 +20,7 @@ from tessera.storage.postgres.connection import Dsn, translate_error
 from tessera.testing_postgres import Server, on_database
 from tests.service.running import Reply, Running
 from tests.storage.pooler import Pooler
-from tests.storage.sound import until_one_waits
+from tests.storage.verified_store import wait_for_lock_waiter
 from tests.system.chaos.nodes import SERVE, Node
 
 POLL_SECONDS = 0.05
@@ -70,12 +70,12 @@ def test_nul_is_named_only_if_it_was_rejected(postgres: str, statement: str, is_
         ("postgresql://:ses%40me@a/db", "postgresql://a/db"),
     ],
 )
-def test_a_url_is_shown_as_given_but_for_its_password(given: str, expected: str) -> None:
+def test_a_url_is_shown_without_its_password(given: str, expected: str) -> None:
     """A URL is displayed as given, without its passwords."""
     assert Dsn(given).shown == expected
 
 
-def test_an_exhausted_pooler(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exhausted_pooler_queues_or_times_out(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With an exhausted pooler, connected threads serve the queue, and pools with no connection time out."""
     with Pooler(dsn, by_the_transaction=False) as pooler, tessera.open(pooler.dsn) as store:
         store.define_queue("q")
@@ -83,25 +83,25 @@ def test_an_exhausted_pooler(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr("tessera.storage.postgres.workers.DATABASE_WAIT_SECONDS_MAX", 0.5)
         monkeypatch.setattr("tessera.storage.postgres.readers.DATABASE_WAIT_SECONDS_MAX", 0.5)
         pooler.is_full = True
-        refusals: list[TesseraError] = []
+        errors: list[TesseraError] = []
         with ThreadPoolExecutor(8) as threads:
             with psycopg.connect(dsn) as other:
                 other.execute("select pg_advisory_xact_lock(1413829459, 2)")  # blocks the event log
-                ask = {"queue": "q", "kind": "k", "brief": {}}
-                tasks = [threads.submit(store.enqueue, **ask)]
-                until_one_waits(dsn)  # the first task now occupies the only connection
-                tasks += [threads.submit(store.enqueue, **ask) for _ in range(7)]
+                request = {"queue": "q", "kind": "k", "brief": {}}
+                tasks = [threads.submit(store.enqueue, **request)]
+                wait_for_lock_waiter(dsn)  # the first task now occupies the only connection
+                tasks += [threads.submit(store.enqueue, **request) for _ in range(7)]
                 assert pooler.kept_waiting.wait(10)
                 real_runtime().sleep(1)  # longer than the connection timeouts set above
             assert len({task.result() for task in tasks}) == 8
-        for ask in (lambda: store.claim("q", "w"), store.counts):
+        for request in (lambda: store.claim("q", "w"), store.counts):
             with pytest.raises(
                 Unavailable, match=r"cannot be reached.*did not respond for 0\.3 s"
             ) as refused:
-                ask()
-            refusals.append(refused.value)
+                request()
+            errors.append(refused.value)
 
-    assert all(item.definite and "did not respond" not in item.detail for item in refusals)
+    assert all(item.definite and "did not respond" not in item.detail for item in errors)
 
 
 def test_outage_errors_hide_the_database_address(
@@ -118,22 +118,24 @@ def test_outage_errors_hide_the_database_address(
     with Pooler(dsn, by_the_transaction=False) as pooler:
         node = Node("node", pooler.dsn, tmp_path)
         request.addfinalizer(lambda: node.kill() if node.is_up() else None)
-        assert asked(node, key, *ENQUEUE).status == 201
+        assert send_request(node, key, *ENQUEUE).status == 201
     since = runtime.elapsed_us()
     with ThreadPoolExecutor(24) as threads:
         given: list[tuple[Any, ...]] = [CLAIM, ENQUEUE, ("/v1/counts",)]
-        replies = [item.result() for item in [threads.submit(asked, node, key, *ask) for ask in given * 8]]
-    took = (runtime.elapsed_us() - since) / SECOND_US
+        replies = [
+            item.result() for item in [threads.submit(send_request, node, key, *call) for call in given * 8]
+        ]
+    elapsed = (runtime.elapsed_us() - since) / SECOND_US
     with Pooler(dsn, by_the_transaction=False, port=pooler.port):
         until = runtime.elapsed_us() + 10 * SECOND_US
         while "listening again" not in node.log.read_text() and runtime.elapsed_us() < until:
             runtime.sleep(POLL_SECONDS)
-        back, log = asked(node, key, *CLAIM), node.log.read_text()
+        back, log = send_request(node, key, *CLAIM), node.log.read_text()
     since = runtime.elapsed_us()
     ended = node.end()
 
     assert {(reply.status, reply.json["definite"]) for reply in replies} == {(503, True)}
-    assert took < DATABASE_WAIT_SECONDS_MAX + CONNECT_SECONDS_MAX
+    assert elapsed < DATABASE_WAIT_SECONDS_MAX + CONNECT_SECONDS_MAX
     bodies = b" ".join(reply.body for reply in replies).decode()
     assert not [word for word in ("127.0.0.1", str(pooler.port), "whoever", "refused:") if word in bodies]
     assert [log.count(message) for message in ("not listening", "listening again")] == [1, 1]
@@ -157,7 +159,7 @@ def test_a_role_without_privileges_gets_a_clear_error(dsn: str) -> None:
             owner.execute(f"drop role {role}".encode())
 
 
-def test_nodes_know_each_other_whatever_they_are_called(dsn: str) -> None:
+def test_open_nodes_are_detected_under_any_application_name(dsn: str) -> None:
     """A new epoch is rejected while a process has the store open, even under another application name."""
     with tessera.open(f"{dsn}&application_name=agents"), pytest.raises(Unavailable, match="is in use"):
         tessera.new_epoch(dsn)
@@ -170,19 +172,19 @@ def as_user(dsn: str, user: str) -> str:
     return "postgresql://?" + urlencode({name: str(value) for name, value in given.items()})
 
 
-def asked(node: Node, key: str, path: str, body: Any = None) -> Reply:
+def send_request(node: Node, key: str, path: str, body: Any = None) -> Reply:
     """Send a request to a node and return its response."""
     port = int(node.url.rpartition(":")[2])
     running = Running(port, node.log, node.log, node.process, key)
     return running.call("GET" if body is None else "POST", path, body)
 
 
-def test_a_service_waits_for_a_database_that_starts(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+def test_a_service_waits_for_a_starting_database(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     """A service waits for a database that is starting. It exits if it is rejected or gets SIGTERM."""
     with Server() as server:
         server.end()
-        with ThreadPoolExecutor(1) as aside:
-            starting = aside.submit(Node, "node", server.dsn, tmp_path)
+        with ThreadPoolExecutor(1) as executor:
+            starting = executor.submit(Node, "node", server.dsn, tmp_path)
             log = tmp_path / "node.log"
             while not (log.exists() and "waiting up to" in log.read_text()):
                 assert not starting.done()

@@ -18,7 +18,7 @@ from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.notifications import encoded
 
 FILES = 1_100  # more than `select` supports
-NEWS = CommitSummary(ready=frozenset({"q"}))
+NOTIFICATION = CommitSummary(ready=frozenset({"q"}))
 
 
 @contextmanager
@@ -33,25 +33,25 @@ def many_open_files() -> Iterator[None]:
         yield
 
 
-def hears(dsn: str, received: list[CommitSummary]) -> bool:
+def is_notified(dsn: str, received: list[CommitSummary]) -> bool:
     """Send notifications, and return True if the listener receives one before the timeout."""
     runtime = real_runtime()
     until = runtime.elapsed_us() + 20_000_000
     with psycopg.connect(dsn, autocommit=True) as other:
         while runtime.elapsed_us() < until:
-            other.execute("select pg_notify('tessera', %s)", (encoded(NEWS, "another node"),))
-            if NEWS.ready in [news.ready for news in received]:
+            other.execute("select pg_notify('tessera', %s)", (encoded(NOTIFICATION, "another node"),))
+            if NOTIFICATION.ready in [summary.ready for summary in received]:
                 return True
             runtime.sleep(0.05)
     return False
 
 
-def test_it_listens_with_any_number_of_open_files(dsn: str, store: object) -> None:
+def test_the_listener_works_with_many_open_files(dsn: str, store: object) -> None:
     """The listener works in a process with more than 1,024 open files."""
     database, received = Database(Dsn(dsn), real_runtime()), list[CommitSummary]()
     with many_open_files():
         listener = Listener(database, received.append)
-        assert hears(dsn, received)
+        assert is_notified(dsn, received)
         listener.close()
     database.close()
 
@@ -63,13 +63,13 @@ def test_the_listener_recovers_from_any_error(
     database, received = Database(Dsn(dsn), real_runtime()), list[CommitSummary]()
     failures = iter([ZeroDivisionError("unforeseen")])
 
-    def callback(news: CommitSummary) -> None:
-        if news.ready and (failure := next(failures, None)) is not None:
+    def callback(summary: CommitSummary) -> None:
+        if summary.ready and (failure := next(failures, None)) is not None:
             raise failure
-        received.append(news)
+        received.append(summary)
 
     listener = Listener(database, callback)
-    assert hears(dsn, received)
+    assert is_notified(dsn, received)
     listener.close()
     database.close()
     assert "not listening: unforeseen" in caplog.text

@@ -22,7 +22,7 @@ from tessera.storage.postgres.workers import Runner, WorkerPool
 from tessera.storage.postgres.writer import Writer
 from tessera.surface import SURFACE
 from tessera.testing import World
-from tests.storage.sound import QUEUE, until_one_waits
+from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
 
 HELD = """select from pg_locks l join pg_database d on d.oid = l.database
   where l.locktype = 'advisory' and l.granted and d.datname = current_database()"""
@@ -87,20 +87,20 @@ def test_a_claim_retries_after_skipping_a_locked_task(dsn: str, store: tessera.T
 def test_locked_tasks_shorten_the_retry_hint(dsn: str, store: tessera.Tessera) -> None:
     """A claim gets a one-second retry hint only if a task that it could take is locked."""
     store.enqueue(queue="q", kind="k", brief={}, task_id="held")
-    ask, other_kind = Claim("w", queue="q"), Claim("w", queue="q", kinds=["other"])
+    request, other_kind = Claim("w", queue="q"), Claim("w", queue="q", kinds=["other"])
     engine = PostgresEngine(dsn, real_runtime())
     with psycopg.connect(dsn) as other:
         other.execute("select from tasks for update")
-        assert engine.submit(claim, OWNER, ask).result() == Empty(retry_after_seconds=1)
+        assert engine.submit(claim, OWNER, request).result() == Empty(retry_after_seconds=1)
         assert engine.submit(claim, OWNER, other_kind).result() == Empty(retry_after_seconds=30)
         store.pause_queue("q")
-        assert engine.submit(claim, OWNER, ask).result() == Empty(retry_after_seconds=30)
+        assert engine.submit(claim, OWNER, request).result() == Empty(retry_after_seconds=30)
         store.resume_queue("q")
     engine.close()
     database = Database(Dsn(dsn), real_runtime())
     writer = Writer(database)
     run = SURFACE["claim"].run()  # batched, as an engine would run them
-    jobs = [Job(run, (OWNER, ask)), Job(run, (OWNER, ask))]
+    jobs = [Job(run, (OWNER, request)), Job(run, (OWNER, request))]
     writer.run(jobs)
 
     assert isinstance(jobs[0].outcome, Lease)
@@ -116,7 +116,7 @@ def test_lease_expiry_survives_a_deadlock(dsn: str, world: World) -> None:
     Usually the expiry is aborted and retried. On a slow machine, the other transaction may be aborted
     instead.
     """
-    with tessera.open(dsn, runtime=world.runtime()) as store, ThreadPoolExecutor(1) as aside:
+    with tessera.open(dsn, runtime=world.runtime()) as store, ThreadPoolExecutor(1) as executor:
         store.define_queue("q", **QUEUE, max_attempts=1)
         parent = store.enqueue(queue="q", kind="k", brief={})
         (child,) = store.split(store.claim("q", "w").task_id, 1, [{"brief": {}}])
@@ -124,8 +124,8 @@ def test_lease_expiry_survives_a_deadlock(dsn: str, world: World) -> None:
         world.pass_seconds(7_200)
         with psycopg.connect(dsn) as other:
             other.execute(LOCK, (parent,))
-            claiming = aside.submit(store.claim, "q", "w")
-            until_one_waits(dsn)
+            claiming = executor.submit(store.claim, "q", "w")
+            wait_for_lock_waiter(dsn)
             with suppress(psycopg.errors.DeadlockDetected):
                 other.execute(LOCK, (child,))
         lease = claiming.result() or store.claim("q", "w")  # both tasks are unlocked by now
@@ -141,16 +141,16 @@ def test_a_retrying_claim_delays_no_other(dsn: str, store: tessera.Tessera) -> N
     store.enqueue(queue="q", kind="k", brief={})
     store.enqueue(queue="other", kind="k", brief={})
     database = Database(Dsn(dsn), real_runtime())
-    answered: list[list[Job]] = []
-    pool, runner = WorkerPool(database, "claiming", answered.append), Runner(database)
+    completed: list[list[Job]] = []
+    pool, runner = WorkerPool(database, "claiming", completed.append), Runner(database)
     held, free, late = (Job(claim, (OWNER, Claim("w", queue=queue))) for queue in ("q", "other", "q"))
     with psycopg.connect(dsn) as other:
         other.execute("select from tasks t join queues using (queue) where name = 'q' for update of t")
         pool._run(runner, [held, free])
-        assert answered == [[free], [held]]
+        assert completed == [[free], [held]]
         with pool._retry_lock:
             pool._run(runner, [late])
-        assert answered == [[free], [held], [late]]
+        assert completed == [[free], [held], [late]]
 
     assert isinstance(free.outcome, Lease)
     assert held.outcome == late.outcome == Empty(retry_after_seconds=1)

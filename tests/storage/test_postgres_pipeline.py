@@ -18,7 +18,7 @@ from tessera.storage.postgres.writer import Writer
 from tests.storage.pooler import Pooler
 
 
-def test_bytes_larger_than_a_socket_takes(store: tessera.Tessera) -> None:
+def test_blobs_larger_than_the_socket_buffer_arrive_intact(store: tessera.Tessera) -> None:
     """Blob chunks arrive intact even if they exceed the socket buffer."""
     data = bytes(range(256)) * 20_000
     for _ in range(3):
@@ -106,7 +106,7 @@ def test_a_batch_is_sent_ahead(store: tessera.Tessera, monkeypatch: pytest.Monke
     assert len({lease.task_id for lease in leases}) == 100
 
 
-def test_rows_arrive_as_they_were_given(dsn: str) -> None:
+def test_values_survive_array_encoding(dsn: str) -> None:
     """Strings, integers, booleans and nulls survive array encoding."""
     texts = [
         'a"b',
@@ -142,9 +142,9 @@ def test_a_transaction_mode_pooler_is_rejected(dsn: str, store: tessera.Tessera)
     """A session-mode pooler works, and a transaction-mode pooler is rejected with the setting to change."""
     with Pooler(dsn, by_the_transaction=False) as pooler, tessera.open(pooler.dsn) as other:
         assert [queue.name for queue in other.queues()] == ["q"]
-    for to_lend in (1, 2, 5):
+    for pool_size in (1, 2, 5):
         with (
-            Pooler(dsn, by_the_transaction=True, to_lend=to_lend) as pooler,
+            Pooler(dsn, by_the_transaction=True, pool_size=pool_size) as pooler,
             pytest.raises(Unavailable, match="set pool_mode = session"),
         ):
             tessera.open(pooler.dsn)

@@ -39,23 +39,23 @@ def shape(dsn: str) -> list[Any]:
         return [connection.execute(question.encode()).fetchall() for question in SHAPES]
 
 
-def migrated(dsn: str, folder: Path = schema.MIGRATIONS) -> None:
+def migrated(dsn: str, directory: Path = schema.MIGRATIONS) -> None:
     """Create or upgrade the store's schema."""
     with psycopg.connect(dsn, autocommit=True) as connection:
-        schema.migrate(connection, World().runtime(), folder)
+        schema.migrate(connection, World().runtime(), directory)
 
 
 def test_migrations_and_schema_agree(postgres: str, dsn: str, tmp_path: Path) -> None:
     """Migrating the baseline schema gives the same schema as a new store."""
     (version, name, text), *_ = schema.migrations()
-    folder, first = tmp_path / "postgres", tmp_path / "first"
-    folder.mkdir()
-    (folder / f"{version:04}_{name}.sql").write_text(text)
+    directory, first = tmp_path / "postgres", tmp_path / "first"
+    directory.mkdir()
+    (directory / f"{version:04}_{name}.sql").write_text(text)
     first.write_text(f"-- Version {version} of the store\n{text}")
     whole = schema.SCHEMA
     with database(postgres) as old, pytest.MonkeyPatch.context() as patch:
         patch.setattr(schema, "SCHEMA", first)
-        migrated(old, folder)
+        migrated(old, directory)
         patch.setattr(schema, "SCHEMA", whole)
         migrated(old)
         migrated(dsn)
@@ -98,7 +98,7 @@ def test_both_engines_have_the_same_versions_and_columns(dsn: str) -> None:
     assert {table: ours[table] for table in theirs} == theirs
 
 
-def test_nodes_that_start_at_once_make_one_store(dsn: str) -> None:
+def test_concurrent_starts_create_one_store(dsn: str) -> None:
     """Eight nodes that start concurrently on an empty database create one store."""
     failures: list[BaseException] = []
     start = threading.Barrier(8)
@@ -132,7 +132,7 @@ def test_a_newer_store_is_rejected(dsn: str) -> None:
             schema.migrate(connection, World().runtime())
 
 
-def test_a_store_upgraded_under_a_node_says_so(dsn: str) -> None:
+def test_an_upgrade_by_another_node_is_reported(dsn: str) -> None:
     """After a newer version adds columns, prepared and new statements fail clearly and change nothing."""
     with tessera.open(dsn) as store:
         store.define_queue("q")
@@ -158,20 +158,20 @@ def test_another_programs_database_is_rejected(dsn: str) -> None:
         assert connection.execute("select count(*) from theirs").fetchone() == (0,)
 
 
-def test_a_migration_that_dies_leaves_the_old_store(dsn: str, tmp_path: Path) -> None:
+def test_a_failed_migration_changes_nothing(dsn: str, tmp_path: Path) -> None:
     """A migration that fails halfway changes nothing, and the next start applies it in full."""
     migrated(dsn)
     before = shape(dsn)
     shutil.copytree(migrate.MIGRATIONS, tmp_path / "migrations")
-    folder = tmp_path / "migrations" / "postgres"
+    directory = tmp_path / "migrations" / "postgres"
     number = len(migrate.migrations()) + 1
-    later = folder.parent / f"{number:04}_later.sql"  # for both engines
+    later = directory.parent / f"{number:04}_later.sql"  # for both engines
     later.write_text("create table later (a integer);\nselect 1 / 0;\n")
     with pytest.raises(psycopg.errors.DivisionByZero):
-        migrated(dsn, folder)
+        migrated(dsn, directory)
     assert shape(dsn) == before
 
     later.write_text("create table later (a integer);\n")
-    migrated(dsn, folder)
+    migrated(dsn, directory)
 
     assert (number, "later") in shape(dsn)[4]

@@ -13,18 +13,18 @@ import tessera
 from tessera.core.errors import Unavailable
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, SECOND_US, STOP_SECONDS_MAX
 from tessera.core.runtime import real_runtime
-from tests.storage.test_postgres_errors import asked
+from tests.storage.test_postgres_errors import send_request
 from tests.system.chaos.cluster import Cluster, cluster, pair
 from tests.system.chaos.nodes import Node
 
 POLL_SECONDS = 0.05
 
 
-def took(act: Callable[[], object]) -> float:
+def seconds_taken(action: Callable[[], object]) -> float:
     """Return the seconds that a call takes."""
     runtime = real_runtime()
     since = runtime.elapsed_us()
-    act()
+    action()
     return (runtime.elapsed_us() - since) / SECOND_US
 
 
@@ -41,8 +41,8 @@ def await_its_reaper(node: Node, key: str) -> None:
 
     A commit in flight when the standby disappears would make queries wait for the standby too.
     """
-    first = asked(node, key, "/v1/health").json["reaper_last_run"]
-    while asked(node, key, "/v1/health").json["reaper_last_run"] == first:
+    first = send_request(node, key, "/v1/health").json["reaper_last_run"]
+    while send_request(node, key, "/v1/health").json["reaper_last_run"] == first:
         real_runtime().sleep(POLL_SECONDS)
 
 
@@ -74,26 +74,26 @@ def test_a_missing_standby_blocks_writes_but_not_reads(
             key = store.issue_key(scopes=["admin"], effect_classes=["read", "write-internal"]).key
         node = Node("node", dsn, tmp_path)
         request.addfinalizer(lambda: node.kill() if node.is_up() else None)
-        ask = {"queue": "q", "kind": "k", "brief": {}, "task_id": "t"}
+        body = {"queue": "q", "kind": "k", "brief": {}, "task_id": "t"}
         await_its_reaper(node, key)
         wait_for_standbys(server, "nobody_there")
 
         refused = []
-        seconds = took(lambda: refused.append(asked(node, key, "/v1/tasks", ask)))
+        seconds = seconds_taken(lambda: refused.append(send_request(node, key, "/v1/tasks", body)))
         assert DATABASE_WAIT_SECONDS_MAX - 1 < seconds < DATABASE_WAIT_SECONDS_MAX + 5
         assert (refused[0].status, refused[0].json["definite"]) == (503, True)
         assert "standby" in refused[0].json["detail"]
-        counts, health = asked(node, key, "/v1/counts"), asked(node, key, "/v1/health")
+        counts, health = send_request(node, key, "/v1/counts"), send_request(node, key, "/v1/health")
         assert (counts.status, counts.json["queues"]["q"]["ready"]) == (200, 0)
         assert (health.status, health.json["db_ok"]) == (200, False)
         advice_by_subject = {item.subject: item for item in tessera.doctor(dsn).advice if item.level == "act"}
         assert "synchronous_standby_names" in str(advice_by_subject["standbys"].do)
 
         wait_for_standbys(server, "")
-        assert asked(node, key, "/v1/tasks", ask).status == 201
-        assert asked(node, key, "/v1/health").json["db_ok"]
+        assert send_request(node, key, "/v1/tasks", body).status == 201
+        assert send_request(node, key, "/v1/health").json["db_ok"]
         wait_for_standbys(server, "nobody_there")
-        assert took(node.end) < STOP_SECONDS_MAX
+        assert seconds_taken(node.end) < STOP_SECONDS_MAX
 
 
 def test_unconfirmed_writes_are_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -131,9 +131,9 @@ def test_a_frozen_server_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
         store.define_queue("q")
         assert store.counts()
         with frozen(server):
-            for ask in (lambda: store.define_queue("other"), store.counts):
+            for request in (lambda: store.define_queue("other"), store.counts):
                 with pytest.raises(Unavailable):
-                    ask()
+                    request()
         assert store.define_queue("other").name == "other"
 
 

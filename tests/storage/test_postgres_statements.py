@@ -54,8 +54,8 @@ def _described(session: psycopg.Connection[Any], statement: Statement) -> list[t
     result = session.pgconn.describe_prepared(b"")
     types_ = session.adapters.types
     return [
-        (result.fname(place).decode(), kind.name if (kind := types_.get(result.ftype(place))) else "?")
-        for place in range(result.nfields)
+        (result.fname(index).decode(), kind.name if (kind := types_.get(result.ftype(index))) else "?")
+        for index in range(result.nfields)
     ]
 
 

@@ -71,7 +71,7 @@ def test_a_query_cannot_write(engine: DirectEngine) -> None:
         engine.read(lambda tx, runtime: tx.write("set_meta", name="x", value=1))
 
 
-def test_one_failing_operation_in_a_group_commit(
+def test_a_failing_operation_does_not_affect_its_group_commit(
     engine: DirectEngine, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A failing operation does not affect the others in its transaction."""
@@ -88,17 +88,17 @@ def test_one_failing_operation_in_a_group_commit(
 
     outcomes: dict[str, Any] = {}
 
-    def call(name: str, *verb: Any) -> None:
+    def call(name: str, *operation: Any) -> None:
         try:
-            outcomes[name] = engine.submit(*verb).result()
+            outcomes[name] = engine.submit(*operation).result()
         except TesseraError as raised:
             outcomes[name] = raised
 
     threads = [threading.Thread(target=call, args=("slow", slow))]
     threads[0].start()
     started.wait(10)
-    for name, *verb in (("a", enqueue, OWNER, SPEC), ("bad", broken), ("b", enqueue, OWNER, SPEC)):
-        threads.append(threading.Thread(target=call, args=(name, *verb)))
+    for name, *operation in (("a", enqueue, OWNER, SPEC), ("bad", broken), ("b", enqueue, OWNER, SPEC)):
+        threads.append(threading.Thread(target=call, args=(name, *operation)))
         threads[-1].start()
     while len(engine._group_commit) < 3:  # wait until all three are queued behind the slow one
         release.wait(0.001)
@@ -122,13 +122,13 @@ def test_concurrent_threads_share_a_commit(engine: DirectEngine) -> None:
         started.set()
         release.wait(10)
 
-    answers: list[Any] = []
+    results: list[Any] = []
     first = threading.Thread(target=engine.submit, args=(slow,))
     first.start()
     started.wait(10)
     before = engine._writer.wal.committed
     others = [
-        threading.Thread(target=lambda: answers.append(engine.submit(enqueue, OWNER, SPEC).result()))
+        threading.Thread(target=lambda: results.append(engine.submit(enqueue, OWNER, SPEC).result()))
         for _ in range(5)
     ]
     for thread in others:
@@ -140,10 +140,10 @@ def test_concurrent_threads_share_a_commit(engine: DirectEngine) -> None:
         thread.join()
 
     assert engine._writer.wal.committed == before + 1
-    assert len({answer.task_id for answer in answers}) == ready(engine) == 5
+    assert len({result.task_id for result in results}) == ready(engine) == 5
 
 
-def test_a_lost_race_is_run_again(engine: DirectEngine) -> None:
+def test_a_lost_race_is_retried(engine: DirectEngine) -> None:
     """An operation that loses a race is retried, and gives `unavailable` after several losses."""
     tries: list[int] = []
 
@@ -162,7 +162,7 @@ def test_a_lost_race_is_run_again(engine: DirectEngine) -> None:
     assert raised.value.definite
 
 
-def test_a_long_backlog_of_overdue_things(engine: DirectEngine) -> None:
+def test_a_long_overdue_backlog_is_fully_processed(engine: DirectEngine) -> None:
     """An operation can process more overdue work than fits in one turn, and each item is counted once."""
 
     def settle(tx: Any, runtime: Any) -> int:
@@ -177,7 +177,7 @@ def test_a_long_backlog_of_overdue_things(engine: DirectEngine) -> None:
     assert engine.submit(asks).result() == 75
 
 
-def test_after_commit_callbacks(engine: DirectEngine) -> None:
+def test_after_commit_callbacks_run_only_on_commit(engine: DirectEngine) -> None:
     """After-commit callbacks run on commit, and not on rollback."""
     called: list[str] = []
 
@@ -209,7 +209,7 @@ def test_an_interrupt_leaves_a_usable_store(engine: DirectEngine) -> None:
     assert engine.read(lambda tx, runtime: tx.one("reaper_last_run")) is None
 
 
-def test_a_closed_store_says_so(engine: DirectEngine) -> None:
+def test_a_closed_store_is_unavailable(engine: DirectEngine) -> None:
     """After `close`, reads and writes give `unavailable`. Closing twice is harmless."""
     engine.close()
     engine.close()

@@ -22,7 +22,7 @@ from tessera.storage.sqlite.loop_engine import (
 )
 from tessera.surface import SURFACE
 from tessera.testing import World
-from tests.storage.playing import SPEC, commits, play, slow_disk
+from tests.storage.loop_scenarios import SPEC, commits, run_scenario, slow_disk
 
 
 def test_a_heartbeat_runs_immediately(tmp_path: Path, world: World) -> None:
@@ -44,7 +44,7 @@ def test_a_heartbeat_runs_immediately(tmp_path: Path, world: World) -> None:
         await second
 
         others = [engine.submit(enqueue, OWNER, SPEC) for _ in range(SPLIT_VERBS_MIN)]
-        await asyncio.sleep(0)  # they have run
+        await asyncio.sleep(0)  # let the operations run
         assert engine.submit(run, OWNER, request).done()
         wrong = engine.submit(run, OWNER, Heartbeat(lease.task_id, 7))
         with pytest.raises(StaleLease):
@@ -56,10 +56,10 @@ def test_a_heartbeat_runs_immediately(tmp_path: Path, world: World) -> None:
         assert not late.done()
         await late
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
-def test_a_heartbeat_in_line_waits_for_no_more_claims(tmp_path: Path, world: World) -> None:
+def test_a_queued_heartbeat_waits_only_one_turn(tmp_path: Path, world: World) -> None:
     """A queued heartbeat returns after one turn, which runs only a few claims."""
     beat, take = SURFACE["heartbeat"].run(), SURFACE["claim"].run()
 
@@ -74,7 +74,7 @@ def test_a_heartbeat_in_line_waits_for_no_more_claims(tmp_path: Path, world: Wor
         assert sum(future.done() for future in claims) == CLAIMS_BESIDE_HEARTBEATS_MAX
         await asyncio.gather(*claims)
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
 def test_the_loop_runs_between_the_halves_of_a_turn(
@@ -94,7 +94,7 @@ def test_the_loop_runs_between_the_halves_of_a_turn(
         ran.append(world.reached.count("enqueue.written"))
 
     ran: list[int] = []
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
     assert [number - ran[0] for number in ran[1:]] == [SPLIT_VERBS_MIN // 2, SPLIT_VERBS_MIN]
 
@@ -118,7 +118,7 @@ def test_claims_are_not_starved(tmp_path: Path, world: World) -> None:
         assert claiming.done()
 
     submitted: list[None] = []
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
 
 def test_a_failing_callback_does_not_affect_others(
@@ -133,10 +133,10 @@ def test_a_failing_callback_does_not_affect_others(
         engine.call(fails, enqueue, OWNER, SPEC)
         futures = [engine.submit(enqueue, OWNER, SPEC) for _ in range(4)]
         engine.call(fails, SURFACE["claim"].run(), OWNER, Claim(queue="q", worker="w"))
-        assert len({answer.task_id for answer in await asyncio.gather(*futures)}) == 4
+        assert len({result.task_id for result in await asyncio.gather(*futures)}) == 4
         assert (await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))).attempts == 1
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)
 
     assert caplog.text.count("could not deliver") == 2
 
@@ -154,4 +154,4 @@ def test_a_slow_disk_does_not_stop_the_loop(tmp_path: Path, world: World) -> Non
         assert not alone.done()
         await alone
 
-    play(tmp_path, world.runtime(), scenario)
+    run_scenario(tmp_path, world.runtime(), scenario)

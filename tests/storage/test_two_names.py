@@ -12,7 +12,7 @@ from tessera.core.errors import Unavailable
 from tessera.storage.sqlite.lasting_locks import OPEN_ELSEWHERE
 
 
-def test_a_store_is_open_under_one_name(path: str) -> None:
+def test_an_open_store_cannot_be_opened_through_a_hard_link(path: str) -> None:
     """While a store is open, opening it through another hard link is rejected, and `doctor` agrees."""
     other = f"{path}.link"
     os.link(path, other)
@@ -29,7 +29,7 @@ def test_a_store_is_open_under_one_name(path: str) -> None:
         assert store.counts(recount=True).queues["q"].ready == 2
 
 
-def test_a_snapshot_of_links_does_not_keep_a_store_closed(path: str) -> None:
+def test_an_unused_hard_link_does_not_prevent_opening(path: str) -> None:
     """A store that merely has a second hard link, as from a snapshot, opens normally."""
     os.link(path, f"{path}.snapshot")
     with tessera.open(path) as store, tessera.open(path) as again:

@@ -64,7 +64,7 @@ def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
     store.put_record("facts", "one", {"n": 2}, record.version)
     for number in range(3):
         store.publish_feed("news", {"n": number})
-    assert {one.about for one in poll_once(store, world.runtime())} == {"question", "dead"}
+    assert {alert.about for alert in poll_once(store, world.runtime())} == {"question", "dead"}
     key = store.issue_key(name="kept", queues=["q"], scopes=["admin"])
     approval = store.issue_approval(effect_classes=["public"])
     return {"held": held, "key": key, "approval": approval}

@@ -35,10 +35,10 @@ with tessera.open(sys.argv[1]) as store:
 
 def names(directory: Path) -> set[str]:
     """Return the file names in a directory, except for the store's own files."""
-    return {one.name for one in directory.iterdir() if not one.name.startswith("store.db")}
+    return {file.name for file in directory.iterdir() if not file.name.startswith("store.db")}
 
 
-def test_a_backup_is_the_store(sample: SampleStore) -> None:
+def test_a_backup_contains_every_row(sample: SampleStore) -> None:
     """A backup is one owner-only file that contains every row and opens as a store."""
     with sample.open() as store:
         made = store.backup(sample.directory / "b.db")
@@ -55,7 +55,7 @@ def test_a_backup_is_the_store(sample: SampleStore) -> None:
         assert store.verify().ok
 
 
-def test_a_backup_needs_nothing_beside_it(sample: SampleStore) -> None:
+def test_a_backup_needs_no_sidecar_files(sample: SampleStore) -> None:
     """A backup can be restored from a read-only directory, because it needs no write-ahead log."""
     directory = sample.directory / "shelf"
     directory.mkdir()
@@ -71,7 +71,7 @@ def test_a_backup_needs_nothing_beside_it(sample: SampleStore) -> None:
     assert restored.epoch.leases_ended == 1
 
 
-def test_backups_while_threads_and_processes_work(sample: SampleStore) -> None:
+def test_backups_are_consistent_under_concurrent_writes(sample: SampleStore) -> None:
     """Under concurrent writes, each backup is consistent and contains everything acknowledged before it."""
     processes = [
         subprocess.Popen(
@@ -116,7 +116,7 @@ def test_backups_while_threads_and_processes_work(sample: SampleStore) -> None:
         assert {f"{task_id}" for task_id in known} <= {row[1] for row in kept}
 
 
-def test_a_backup_on_the_loop(sample: SampleStore) -> None:
+def test_backup_works_with_the_event_loop_engine(sample: SampleStore) -> None:
     """Backups also work with the event-loop engine."""
     with open_on_loop(sample.path, runtime=sample.world.runtime()) as store:
         store.enqueue(queue="q", kind="k", brief={}, task_id="new")
@@ -166,7 +166,7 @@ def test_a_store_is_not_backed_up_onto_itself(sample: SampleStore) -> None:
         refused(sample, InvalidRequest, "onto itself", sample.directory / name, force=True)
 
 
-def test_invalid_destinations(sample: SampleStore) -> None:
+def test_invalid_destinations_are_rejected(sample: SampleStore) -> None:
     """A directory, an invalid name, a missing directory and a store in use are rejected as destinations."""
     refused(sample, InvalidRequest, "is a directory", sample.directory)
     refused(sample, InvalidRequest, "NUL", sample.directory / "b\0.db")
@@ -175,14 +175,14 @@ def test_invalid_destinations(sample: SampleStore) -> None:
         refused(sample, InvalidRequest, "used as a store", sample.directory / "other.db", force=True)
 
 
-def test_a_store_that_is_not_there(sample: SampleStore) -> None:
+def test_backing_up_a_missing_store_does_not_create_it(sample: SampleStore) -> None:
     """Backing up a missing store does not create it."""
     with pytest.raises(NotFound):
         backup(str(sample.directory / "no.db"), str(sample.directory / "b.db"), sample.world.runtime())
     assert names(sample.directory) == set()
 
 
-def test_an_unsound_store(sample: SampleStore) -> None:
+def test_a_corrupt_store_is_backed_up_only_with_unsound(sample: SampleStore) -> None:
     """A corrupt store is backed up only with `unsound`, and the result reports the failed verification."""
     sql(sample.path, "update counts set ready = 77 where queue = 1")
     file = sample.directory / "b.db"
@@ -196,14 +196,14 @@ def test_an_unsound_store(sample: SampleStore) -> None:
     assert contents(str(file)) == contents(sample.path)
 
 
-@pytest.mark.parametrize("spoil", [lambda blob: blob[:-4096], lambda blob: blob[:9_000] + b"\x00" * 40_000])
-def test_a_bad_copy_is_discarded(sample: SampleStore, spoil: Callable[[bytes], bytes]) -> None:
+@pytest.mark.parametrize("corrupt", [lambda blob: blob[:-4096], lambda blob: blob[:9_000] + b"\x00" * 40_000])
+def test_a_bad_copy_is_discarded(sample: SampleStore, corrupt: Callable[[bytes], bytes]) -> None:
     """A truncated or corrupted copy is detected and deleted."""
 
     def reach(point: str) -> None:
         if point == "backup.copied":
             (made,) = sample.directory.glob("*.partial")
-            made.write_bytes(spoil(made.read_bytes()))
+            made.write_bytes(corrupt(made.read_bytes()))
 
     runtime = replace(sample.world.runtime(), reach=reach)
     with pytest.raises(Unavailable):
@@ -212,15 +212,15 @@ def test_a_bad_copy_is_discarded(sample: SampleStore, spoil: Callable[[bytes], b
     assert names(sample.directory) == set()
 
 
-@pytest.mark.parametrize("room", [0, 4_096, 100_000])
-def test_a_full_disk(sample: SampleStore, room: int) -> None:
+@pytest.mark.parametrize("free_bytes", [0, 4_096, 100_000])
+def test_a_full_disk_keeps_the_previous_backup(sample: SampleStore, free_bytes: int) -> None:
     """A full disk is reported, leaves no partial file, and keeps the previous backup."""
     file = sample.directory / "b.db"
     file.write_text("an older one")
     with sample.open() as store:  # make the store too large to fit
         store.enqueue(queue="q", kind="k", brief={"x": "y" * 200_000})
     ran = subprocess.run(
-        [sys.executable, "-c", FULL, sample.path, str(file), str(room)],
+        [sys.executable, "-c", FULL, sample.path, str(file), str(free_bytes)],
         capture_output=True,
         text=True,
         check=False,
@@ -236,7 +236,7 @@ def test_maintenance_rejects_a_service_url() -> None:
     """Verify, backup, restore and doctor reject a service URL and point to the store's own machine."""
     url = "http://127.0.0.1:1"
     with tessera.open(url, key="none") as store:
-        for act in (
+        for action in (
             store.verify,
             lambda: store.backup("b.db"),
             lambda: tessera.restore("b.db", url),
@@ -245,4 +245,4 @@ def test_maintenance_rejects_a_service_url() -> None:
             with pytest.raises(
                 InvalidRequest, match=r"open its file instead of a URL|run it on the service's machine"
             ):
-                act()
+                action()

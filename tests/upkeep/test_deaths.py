@@ -48,8 +48,8 @@ def is_restored(path: str) -> bool:
 
 def test_every_crash_point_is_covered() -> None:
     """These tests cover every backup and restore crash point in the source."""
-    named = {point for point in points.named_in() if point.startswith(("backup.", "restore."))}
-    assert named == {*BACKUP, *RESTORE}
+    kwargs = {point for point in points.named_in() if point.startswith(("backup.", "restore."))}
+    assert kwargs == {*BACKUP, *RESTORE}
 
 
 @pytest.mark.parametrize("point", BACKUP)
@@ -93,11 +93,11 @@ def test_a_crash_during_a_restore(sample: SampleStore, point: str) -> None:
 @pytest.mark.parametrize("point", [point for point in RESTORE if point != "restore.placed"])
 def test_a_crash_during_a_restore_to_a_new_path(sample: SampleStore, point: str) -> None:
     """No partial store appears at the destination, and the restore can be repeated."""
-    file, place = sample.backup("b.db"), str(sample.directory / "new.db")
-    die_at(point, tessera_at(place, "restore", file))
-    assert not os.path.exists(place)
-    sample.restore(file, place)
-    assert is_restored(place)
+    file, destination = sample.backup("b.db"), str(sample.directory / "new.db")
+    die_at(point, tessera_at(destination, "restore", file))
+    assert not os.path.exists(destination)
+    sample.restore(file, destination)
+    assert is_restored(destination)
 
 
 @pytest.mark.parametrize("point", ["restore.synced", "restore.placing"])
@@ -110,7 +110,7 @@ def test_a_crash_while_a_damaged_store_is_moved_aside(sample: SampleStore, point
     sample.restore(file, force=True)
 
     assert is_restored(sample.path)
-    assert any(one.read_bytes() == damaged for one in sample.directory.glob("store.db.damaged-*"))
+    assert any(file.read_bytes() == damaged for file in sample.directory.glob("store.db.damaged-*"))
 
 
 @pytest.fixture

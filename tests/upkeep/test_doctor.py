@@ -32,17 +32,17 @@ def diagnose(sample: SampleStore, path: str | None = None) -> Diagnosis:
 
 def needing_action(found: Diagnosis) -> list[Advice]:
     """Return the advice that needs action, and assert that each item suggests a fix."""
-    needed = [one for one in found.advice if one.level == "act"]
+    needed = [advice for advice in found.advice if advice.level == "act"]
     assert found.ok == (not needed)
-    assert all(one.do for one in needed)
+    assert all(advice.do for advice in needed)
     return needed
 
 
 def only(found: Diagnosis, subject: str, words: str) -> Advice:
     """Assert that exactly one item needs action, with this subject and text, and return it."""
-    (one,) = needing_action(found)
-    assert (one.subject, words in one.says) == (subject, True), one
-    return one
+    (advice,) = needing_action(found)
+    assert (advice.subject, words in advice.says) == (subject, True), advice
+    return advice
 
 
 def test_a_healthy_store_needs_no_action(sample: SampleStore) -> None:
@@ -51,7 +51,7 @@ def test_a_healthy_store_needs_no_action(sample: SampleStore) -> None:
     found = diagnose(sample)
 
     assert found.ok
-    assert [one.subject for one in found.advice] == [
+    assert [advice.subject for advice in found.advice] == [
         "file",
         "disk",
         "pages",
@@ -62,7 +62,7 @@ def test_a_healthy_store_needs_no_action(sample: SampleStore) -> None:
         "failures",
         "questions",
     ]
-    assert [one.level for one in found.advice] == ["fine"] * 7 + ["note"] * 2
+    assert [advice.level for advice in found.advice] == ["fine"] * 7 + ["note"] * 2
     assert contents(sample.path) == before
 
 
@@ -71,7 +71,7 @@ def test_a_diagnosis_leaves_the_files_unchanged(sample: SampleStore) -> None:
     before = Path(sample.path).read_bytes()
     diagnose(sample)
     backup(sample.path, str(sample.directory / "b.db"), sample.world.runtime())
-    assert {one.name for one in sample.directory.iterdir()} == {"store.db", "b.db"}
+    assert {file.name for file in sample.directory.iterdir()} == {"store.db", "b.db"}
     assert Path(sample.path).read_bytes() == before
 
     code = f"import os, tessera; s = tessera.open({sample.path!r}); s.define_queue('late'); os._exit(9)"
@@ -85,7 +85,7 @@ def test_a_diagnosis_leaves_the_files_unchanged(sample: SampleStore) -> None:
         assert "late" in {queue.name for queue in store.queues()}
 
 
-def test_no_store(sample: SampleStore) -> None:
+def test_a_missing_store_is_reported(sample: SampleStore) -> None:
     """A missing file or directory is reported, and no store is created."""
     only(diagnose(sample, str(sample.directory / "no.db")), "file", "no store at")
     only(diagnose(sample, str(sample.directory / "no" / "no.db")), "file", "the directory of")
@@ -94,7 +94,7 @@ def test_no_store(sample: SampleStore) -> None:
     assert not (sample.directory / "no.db").exists()
 
 
-def test_foreign_files(sample: SampleStore) -> None:
+def test_foreign_files_are_reported(sample: SampleStore) -> None:
     """A text file, another program's database and a newer store each get their own message."""
     directory = sample.directory
     (directory / "text").write_text("a shopping list " * 1_000)
@@ -105,7 +105,7 @@ def test_foreign_files(sample: SampleStore) -> None:
     assert "upgrade" in (only(diagnose(sample), "file", "newer Tessera").do or "")
 
 
-def test_an_older_store_is_worth_a_note(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_older_schema_is_a_note(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """An older schema is only a note, because opening the store upgrades it."""
     known = migrations()
     monkeypatch.setattr(
@@ -114,18 +114,18 @@ def test_an_older_store_is_worth_a_note(sample: SampleStore, monkeypatch: pytest
     found = diagnose(sample)
 
     assert found.ok
-    assert any(one.level == "note" and "older version" in one.says for one in found.advice)
+    assert any(advice.level == "note" and "older version" in advice.says for advice in found.advice)
 
 
-def test_an_incomplete_search_index(sample: SampleStore) -> None:
+def test_an_incomplete_search_index_is_a_note(sample: SampleStore) -> None:
     """Records that are not indexed yet are a note until `reap` has indexed them."""
     sql(sample.path, "insert into meta (name, value) values ('catch_up', '[0,\"\",\"\"]')")
-    assert [(one.level, one.do) for one in diagnose(sample).advice if one.subject == "nouns"] == [
+    assert [(advice.level, advice.do) for advice in diagnose(sample).advice if advice.subject == "nouns"] == [
         ("note", "start `tessera serve` or run `tessera reap` to index them")
     ]
     with sample.open() as store:
         store.reap()
-    assert not [one for one in diagnose(sample).advice if one.subject == "nouns"]
+    assert not [advice for advice in diagnose(sample).advice if advice.subject == "nouns"]
 
 
 @pytest.mark.parametrize(
@@ -136,17 +136,17 @@ def test_an_incomplete_search_index(sample: SampleStore) -> None:
         ("", os.W_OK, "the directory of"),
     ],
 )
-def test_permissions(
+def test_missing_permissions_are_reported(
     sample: SampleStore, monkeypatch: pytest.MonkeyPatch, barred: str, mode: int, words: str
 ) -> None:
     """A file or directory that the user cannot read or write is reported."""
     barred_path = sample.directory / barred
-    monkeypatch.setattr(os, "access", lambda path, asked: (Path(path), asked) != (barred_path, mode))
+    monkeypatch.setattr(os, "access", lambda path, access: (Path(path), access) != (barred_path, mode))
 
     only(diagnose(sample), "file", words)
 
 
-def test_damaged_pages(sample: SampleStore) -> None:
+def test_damaged_pages_are_reported(sample: SampleStore) -> None:
     """Damaged pages are reported with a fix, and the checks of the contents are skipped."""
     connection = apsw.Connection(sample.path)
     connection.execute("pragma wal_checkpoint(truncate)").fetchall()
@@ -157,20 +157,20 @@ def test_damaged_pages(sample: SampleStore) -> None:
         file.write(b"\x5a" * 4096)
     needed = needing_action(diagnose(sample))
 
-    assert [one.subject for one in needed] in (["pages"], ["file"])
+    assert [advice.subject for advice in needed] in (["pages"], ["file"])
     assert "damaged" in needed[0].says
     assert "tessera restore" in (needed[0].do or "")
 
 
-def test_low_disk_space(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_low_disk_space_is_reported(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """A nearly full disk is reported before writes start to fail."""
-    room = namedtuple("room", "f_bavail f_frsize")(1_000, 4_096)
-    monkeypatch.setattr(os, "statvfs", lambda directory: room)
+    usage = namedtuple("room", "f_bavail f_frsize")(1_000, 4_096)
+    monkeypatch.setattr(os, "statvfs", lambda directory: usage)
 
     only(diagnose(sample), "disk", "3.9 MiB free")
 
 
-def test_a_lock_that_is_held(sample: SampleStore) -> None:
+def test_a_held_write_lock_is_reported(sample: SampleStore) -> None:
     """A held write lock is reported, with the process id if the system provides it."""
     code = (
         f"import apsw; c = apsw.Connection({sample.path!r}); c.execute('begin immediate'); "
@@ -191,7 +191,9 @@ def test_a_lock_that_is_held(sample: SampleStore) -> None:
         assert holders.present == {other.pid, os.getpid()}
 
 
-def test_a_reader_that_keeps_the_log_long(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_reader_that_keeps_the_wal_large_is_reported(
+    sample: SampleStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A large write-ahead log is reported, with the reader that keeps it from shrinking."""
     monkeypatch.setattr(doctor, "WAL_BYTES_LARGE", 50_000)
     code = (
@@ -212,7 +214,7 @@ def test_a_reader_that_keeps_the_log_long(sample: SampleStore, monkeypatch: pyte
         assert str(other.pid) in found.says
 
 
-def test_a_clock_behind(sample: SampleStore) -> None:
+def test_a_clock_that_is_behind_is_reported(sample: SampleStore) -> None:
     """A clock that is behind the store's latest timestamp is reported, with the consequences."""
     sample.world.now_us -= 7_000_000
     found = only(diagnose(sample), "clock", "7 s behind")
@@ -220,12 +222,12 @@ def test_a_clock_behind(sample: SampleStore) -> None:
     assert "leases do not expire" in (found.do or "")
 
 
-def test_overdue_work(sample: SampleStore) -> None:
+def test_overdue_work_is_reported(sample: SampleStore) -> None:
     """Recently overdue work is a note. After a minute it needs action."""
     sample.world.pass_seconds(90)  # `held` has missed its heartbeats
     found = diagnose(sample)
     assert found.ok
-    assert [one.level for one in found.advice if one.subject == "late"] == ["note"]
+    assert [advice.level for advice in found.advice if advice.subject == "late"] == ["note"]
     sample.world.pass_seconds(3_000)  # the released child is now due as well
     late, reaper = needing_action(diagnose(sample))
     with sample.open() as store:
@@ -236,23 +238,25 @@ def test_overdue_work(sample: SampleStore) -> None:
     assert diagnose(sample).ok
 
 
-def test_a_leftover_partial_file(sample: SampleStore) -> None:
+def test_a_leftover_partial_file_is_a_note(sample: SampleStore) -> None:
     """A partial file from an interrupted copy is a note."""
     (sample.directory / "store.db.1.partial").write_text("")
     found = diagnose(sample)
 
     assert found.ok
-    assert any("store.db.1.partial" in one.says for one in found.advice if one.level == "note")
+    assert any("store.db.1.partial" in advice.says for advice in found.advice if advice.level == "note")
 
 
-def test_the_public_name(sample: SampleStore) -> None:
+def test_doctor_accepts_a_store_url(sample: SampleStore) -> None:
     """`tessera.doctor` accepts a store URL."""
     world = World()
     world.now_us = sample.world.now_us
     assert tessera.doctor(f"sqlite:///{sample.path}", runtime=world.runtime()).store == sample.path
 
 
-def test_a_system_without_a_table_of_locks(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_lock_holders_are_reported_without_a_lock_table(
+    sample: SampleStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """If the system has no lock table, no lock holders are reported."""
     monkeypatch.setattr(lock_holders, "TABLE", sample.directory / "none")
 
@@ -271,13 +275,15 @@ def test_versions_with_the_wal_reset_bug(version: str, has: bool) -> None:
     assert doctor.has_wal_reset_bug(version) is has
 
 
-def test_a_sqlite_that_can_damage_a_store(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_sqlite_with_the_wal_reset_bug_is_reported(
+    sample: SampleStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """An affected SQLite version is reported, with the command to upgrade it."""
     monkeypatch.setattr("apsw.sqlite_lib_version", lambda: "3.51.2")
     assert "upgrade apsw" in (only(diagnose(sample), "sqlite", "SQLite 3.51.2 has a bug").do or "")
 
 
-def test_a_store_on_a_network(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_network_file_system_is_detected(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """A network file system is detected from the mount table."""
     device = os.stat(sample.directory).st_dev
     line = f"40 1 {os.major(device)}:{os.minor(device)} / /home rw,relatime shared:1 - {{}} server:/home rw\n"

@@ -16,10 +16,10 @@ from tessera.upkeep.models import Advice, Diagnosis
 
 def only(found: Diagnosis) -> Advice:
     """Assert that exactly one item needs action and suggests a fix, and return it."""
-    (one,) = (one for one in found.advice if one.level == "act")
+    (item,) = (advice for advice in found.advice if advice.level == "act")
     assert not found.ok
-    assert one.do
-    return one
+    assert item.do
+    return item
 
 
 def test_a_healthy_store_needs_no_action(dsn: str) -> None:
@@ -29,13 +29,13 @@ def test_a_healthy_store_needs_no_action(dsn: str) -> None:
     found = tessera.doctor(dsn)
 
     assert found.ok
-    assert [(one.subject, one.level) for one in found.advice] == [
+    assert [(advice.subject, advice.level) for advice in found.advice] == [
         (subject, "fine")
         for subject in ("database", "safety", "connections", "transactions", "store", "reaper")
     ]
 
 
-def test_a_database_without_a_store_and_one_that_is_not_there(dsn: str) -> None:
+def test_an_empty_or_unreachable_database_is_reported(dsn: str) -> None:
     """Both are reported, and no store is created in the empty database."""
     assert "does not contain a store" in only(tessera.doctor(dsn)).says
     assert "does not contain a store" in only(tessera.doctor(dsn)).says
@@ -51,7 +51,7 @@ def test_overdue_work_is_reported(dsn: str) -> None:
         store._transport.keeper()._engine.submit(_long_ago).result()
     found = tessera.doctor(dsn)
 
-    assert [one.subject for one in found.advice if one.level == "act"] == ["late", "reaper"]
+    assert [advice.subject for advice in found.advice if advice.level == "act"] == ["late", "reaper"]
 
 
 def _long_ago(tx: Transaction, runtime: Runtime) -> None:
@@ -69,7 +69,7 @@ class ExpiredLease:
 
 
 @pytest.mark.parametrize(
-    ("server", "says"),
+    ("server", "expected"),
     [
         (Server("16", 0, 100, 5, 0, None), "fsync off"),
         (Server("16", 1, 100, 95, 0, None), "95 of 100 connections"),
@@ -77,13 +77,13 @@ class ExpiredLease:
         (Server("16", 1, 100, 5, 0, "there"), "commits wait for a standby (there)"),
     ],
 )
-def test_server_problems(server: Server, says: str) -> None:
+def test_server_problems_are_reported(server: Server, expected: str) -> None:
     """Disabled fsync, too many connections, a long transaction and a missing standby are reported."""
     facts = Facts("dbname=x", server=server, schema=7, schema_known=7)
-    assert says in only(doctor_postgres.diagnose(facts)).says
+    assert expected in only(doctor_postgres.diagnose(facts)).says
 
 
-def test_a_newer_store_is_left_alone() -> None:
+def test_a_newer_schema_needs_action() -> None:
     """A newer schema needs action. An older one is only a note."""
     server = Server("16", 1, 100, 5, 0, None)
     newer = doctor_postgres.diagnose(Facts("dbname=x", server=server, schema=9, schema_known=7))

@@ -57,13 +57,13 @@ def types(lines: Any) -> set[str]:
 
 
 def test_built_in_buckets_match_the_schema(store: Tessera) -> None:
-    assert {one.name: one.description for one in store.buckets()} == BUILT_IN_BUCKETS
+    assert {bucket.name: bucket.description for bucket in store.buckets()} == BUILT_IN_BUCKETS
 
 
 def test_what_each_choice_exports(source: Tessera) -> None:
     source.define_queue("q")
     source.enqueue(queue="q", kind="k", brief={"file": source.put_blob(b"used")})
-    for arguments, more, omitted in [
+    for arguments, extra, omitted in [
         ({}, {"item", "bucket", "blob", "object"}, {}),
         ({"blobs": False}, {"item", "bucket"}, {"objects": 1, "blobs": 2}),
         ({"queues": ["q"]}, set(), {"feeds": 1, "buckets": 1, "objects": 1, "blobs": 2}),
@@ -71,7 +71,7 @@ def test_what_each_choice_exports(source: Tessera) -> None:
     ]:
         lines = list(source.export(**arguments))
         del lines[-1]["not_exported"]["events"]
-        assert types(lines) == {"queue", "task", *more}
+        assert types(lines) == {"queue", "task", *extra}
         assert (lines[-1]["left_out"], lines[-1]["not_exported"]) == ({}, omitted)
 
 
@@ -103,14 +103,14 @@ def test_retention_frees_the_bytes_of_imported_objects_but_not_blobs(source: Tes
     kept = [source.put_blob(b"version 1"), store.put_blob(b"version 2")]
     assert store.import_lines(source.export()).passed_over == {}
     trim(store)
-    assert [store.get_blob(one) for one in kept] == [b"version 1", b"version 2"]
+    assert [store.get_blob(version) for version in kept] == [b"version 1", b"version 2"]
     with pytest.raises(NotFound):
         store.get_blob(hashlib.sha256(b"version 3").hexdigest())
 
 
 def test_a_key_without_the_store_scope(source: Tessera, store: Tessera) -> None:
-    def limited(one: Tessera) -> Tessera:
-        return one.as_key(one.issue_key(scopes=["admin"]).key)
+    def limited(opened: Tessera) -> Tessera:
+        return opened.as_key(opened.issue_key(scopes=["admin"]).key)
 
     with pytest.raises(Forbidden, match="store scope: use one, or export the queues by name"):
         next(limited(source).export())

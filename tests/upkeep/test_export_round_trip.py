@@ -147,14 +147,14 @@ def continues(copy: Scenario) -> None:
     """Assert that requeued tasks get their inputs, an edit can be undone, and retention works."""
     store = copy.store
     parent = copy.claim("flow", "parent")
-    assert [(one.task_id, one.output) for one in parent.children] == [("a", {"of": "a"}), ("b", None)]
+    assert [(child.task_id, child.output) for child in parent.children] == [("a", {"of": "a"}), ("b", None)]
     assert store.claim("flow", "worker", kinds=["sum"]) is None
     copy.submit(copy.claim("flow", "right"))
-    outputs = [one.output["of"] for one in copy.claim("flow", "sum").dependencies]
+    outputs = [dependency.output["of"] for dependency in copy.claim("flow", "sum").dependencies]
     assert outputs == ["left", "right", "third"]
     assert store.resume("asker", True).wait_reason == "children"
     copy.submit(copy.claim("flow", "c"))
-    assert [one.output for one in copy.claim("flow", "asker").children] == [{"of": "c"}]
+    assert [child.output for child in copy.claim("flow", "asker").children] == [{"of": "c"}]
     assert store.edit_tasks(["edited"], undo=copy.ids["edit"]).edited == ["edited"]
     assert store.task("edited").brief == {"n": 1}
     assert store.put_record("facts", "trimmed", {}, 5).version == 6
@@ -188,7 +188,8 @@ def test_through_the_http_client(original: Original, tmp_path: Path) -> None:
             "object",
         )
         mine, theirs = (
-            [one for one in lines if one["type"] in timeless] for lines in (client.export(), original.lines)
+            [line for line in lines if line["type"] in timeless]
+            for lines in (client.export(), original.lines)
         )
         assert mine == theirs
 
@@ -270,8 +271,8 @@ def test_many_rows_of_each_kind(
     for _ in range(3):
         leases = store.claim_batch("old", "w", 100)
         store.submit_batch(
-            dict(task_id=one.task_id, fencing_token=1, output=1, idempotency_key=one.task_id)
-            for one in leases
+            dict(task_id=lease.task_id, fencing_token=1, output=1, idempotency_key=lease.task_id)
+            for lease in leases
         )
     for task_id in ("fails", "blocks"):
         store.enqueue(queue="q", kind=task_id, brief={}, task_id=task_id)
@@ -369,7 +370,7 @@ def test_retention_waits_for_an_import(original: Original, tmp_path: Path, pause
     with tessera.open(str(tmp_path / "copy.db"), runtime=world.runtime()) as copy:
         copy.define_queue("flow", max_attempts=1, backoff_base_seconds=0, paused=paused)
         copy.set_retention("tasks", "flow", 0)
-        cut = next(place for place, line in enumerate(original.lines) if line.get("task_id") == "sum")
+        cut = next(index for index, line in enumerate(original.lines) if line.get("task_id") == "sum")
         with pytest.raises(tessera.errors.InvalidRequest, match="before the export's end"):
             copy.import_lines(original.lines[:cut])
         world.pass_seconds(DAY / 2)

@@ -141,7 +141,7 @@ def test_another_record_gets_none_of_the_versions(source: Tessera, target: Tesse
     assert [target.get_record(key, "k").value for key in ("whole", "trimmed")] == ["ours", "ours"]
 
 
-def test_different_settings_stay(source: Tessera, target: Tessera) -> None:
+def test_conflicting_settings_are_not_overwritten(source: Tessera, target: Tessera) -> None:
     for number, store in enumerate((source, target), 1):
         store.define_queue("q", weight=number)
         store.set_instructions("q", f"Text {number}")
@@ -151,7 +151,7 @@ def test_different_settings_stay(source: Tessera, target: Tessera) -> None:
     before = target.queues()[0], target.limits("q").limits, target.schedules()
     assert left_out(target, source) == {"queue q", "instructions q", "limit q/k", "schedule s"}
     assert (target.queues()[0], target.limits("q").limits, target.schedules()) == before
-    assert [one.text for one in target.instructions("q")] == ["Text 2", "New"]
+    assert [instruction.text for instruction in target.instructions("q")] == ["Text 2", "New"]
 
 
 def test_a_unique_key_is_taken_over_only_if_it_is_free(source: Tessera, target: Tessera) -> None:

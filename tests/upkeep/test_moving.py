@@ -14,18 +14,18 @@ from tessera.storage.transfer_tables import tables
 from tessera.upkeep import migrate_store
 from tests.system.crash import points
 from tests.upkeep.conftest import SampleStore
-from tests.upkeep.moves import POINTS, back, contents, cut_off
+from tests.upkeep.migration_helpers import POINTS, back, contents, crash_at
 from tests.upkeep.sample_data import sql
 
 
 def test_round_trip(sample: SampleStore, dsn: str) -> None:
     """The sample store is identical after migrating to PostgreSQL and back, and the source is unchanged."""
     before = contents(sample.path)
-    there = tessera.migrate_store(sample.path, dsn, runtime=sample.world.runtime())
+    migrated = tessera.migrate_store(sample.path, dsn, runtime=sample.world.runtime())
 
-    assert there.rows == sum(map(len, before.values()))
-    assert there.verified.ok
-    assert not there.resumed
+    assert migrated.rows == sum(map(len, before.values()))
+    assert migrated.verified.ok
+    assert not migrated.resumed
     assert contents(sample.path) == before
     assert back(dsn, sample.directory) == before
     assert [name for name in os.listdir(sample.directory) if "back.db" in name] == ["back.db"]
@@ -65,12 +65,14 @@ def test_work_continues_after_a_migration(sample: SampleStore, dsn: str) -> None
 def test_a_crash_while_migrating_to_postgres(sample: SampleStore, dsn: str, point: str) -> None:
     """An interrupted migration cannot be opened, and running it again completes it."""
     before = contents(sample.path)
-    cut_off(point, sample.path, dsn)
+    crash_at(point, sample.path, dsn)
 
     if point not in ("placing", "finished"):
         with pytest.raises(Unavailable, match="being moved to this database"):
             tessera.open(dsn)
-        advice = [(one.level, one.says) for one in tessera.doctor(dsn).advice if one.subject == "store"]
+        advice = [
+            (advice.level, advice.says) for advice in tessera.doctor(dsn).advice if advice.subject == "store"
+        ]
         assert advice == [("act", "a store is being moved to this database")]
         assert tessera.migrate_store(sample.path, dsn).resumed
     with pytest.raises(InvalidRequest, match="it is this store, so the move is complete"):
@@ -83,7 +85,7 @@ def test_a_crash_while_migrating_to_a_file(sample: SampleStore, dsn: str, point:
     """The target file appears only when it is complete, and running the migration again completes it."""
     before, file = contents(sample.path), sample.directory / "new.db"
     tessera.migrate_store(sample.path, dsn)
-    cut_off(point, dsn, str(file))
+    crash_at(point, dsn, str(file))
 
     if point != "finished":
         assert not file.exists()
@@ -95,18 +97,18 @@ def test_a_crash_while_migrating_to_a_file(sample: SampleStore, dsn: str, point:
 
 def test_every_crash_point_is_covered() -> None:
     """These tests cover every migration crash point in the source."""
-    named = {point for point in points.named_in() if point.startswith("move.")}
+    kwargs = {point for point in points.named_in() if point.startswith("move.")}
 
-    assert named == {f"move.{point.partition(':')[0]}" for point in POINTS}
+    assert kwargs == {f"move.{point.partition(':')[0]}" for point in POINTS}
 
 
 def test_a_changed_source_is_copied_again(sample: SampleStore, dsn: str) -> None:
     """Rows from an interrupted attempt are discarded if the source has changed, even without a new event."""
-    cut_off("copied", sample.path, dsn)
+    crash_at("copied", sample.path, dsn)
     with sample.open() as store:
         store.enqueue(queue="q", kind="k", brief={}, task_id="later")
         store.put_record("facts", "one", {"n": 3}, 2)
-    cut_off("copied", sample.path, dsn)
+    crash_at("copied", sample.path, dsn)
     sql(sample.path, "update leases set expires_at = expires_at + 1")
     before = contents(sample.path)
 
@@ -114,9 +116,11 @@ def test_a_changed_source_is_copied_again(sample: SampleStore, dsn: str) -> None
     assert back(dsn, sample.directory) == before
 
 
-def test_another_stores_part_is_thrown_away(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
+def test_a_partial_migration_of_another_store_is_discarded(
+    sample: SampleStore, dsn: str, tmp_path: Path
+) -> None:
     """A partial migration of one store is discarded when another store is migrated to that database."""
-    cut_off("page:4", sample.path, dsn)
+    crash_at("page:4", sample.path, dsn)
     other = str(tmp_path / "other.db")
     with tessera.open(other) as store:
         store.define_queue("only")

@@ -15,7 +15,7 @@ from tessera.core.errors import InvalidRequest, NotFound, TesseraError, Unavaila
 from tessera.core.runtime import real_runtime
 from tessera.testing_postgres import database
 from tests.upkeep.conftest import SampleStore
-from tests.upkeep.moves import back, command, contents
+from tests.upkeep.migration_helpers import back, command, contents
 from tests.upkeep.sample_data import sql
 
 
@@ -29,29 +29,29 @@ def test_a_store_in_use_is_rejected(sample: SampleStore, dsn: str, tmp_path: Pat
         tessera.migrate_store(dsn, str(tmp_path / "new.db"))
 
 
-def test_two_moves_to_one_place_exclude_each_other(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
+def test_a_migration_locks_its_source_and_target(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
     """A running migration locks both its source and its target."""
     with sample.open() as store:
         store.enqueue(queue="q", kind="k", brief={})
-    refusals: list[TesseraError] = []
+    errors: list[TesseraError] = []
 
     def meanwhile(what: str, done: int, of: int) -> None:
-        if not refusals:
+        if not errors:
             for source, target in ((sample.path, dsn), (other, dsn)):
                 with pytest.raises(Unavailable) as refused:
                     tessera.migrate_store(source, target)
-                refusals.append(refused.value)
+                errors.append(refused.value)
 
     other = sample.backup("other.db")
     tessera.migrate_store(sample.path, dsn, tell=meanwhile)
 
-    assert ["in use" in str(one) or "another process is moving" in str(one) for one in refusals] == [
+    assert ["in use" in str(error) or "another process is moving" in str(error) for error in errors] == [
         True,
         True,
     ]
 
 
-def test_a_database_with_a_store_in_it_is_refused(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
+def test_a_target_with_data_is_rejected(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
     """A target with data is rejected and unchanged. A newly created, unused store counts as empty."""
     with tessera.open(dsn) as store:
         assert store.counts().queues == {}
@@ -79,7 +79,7 @@ def test_invalid_locations_are_rejected(sample: SampleStore, dsn: str, tmp_path:
         tessera.migrate_store(dsn, str(tmp_path / "none" / "new.db"))
 
 
-def test_an_unsound_store_is_not_moved_unasked(sample: SampleStore, dsn: str) -> None:
+def test_a_corrupt_store_is_migrated_only_with_unsound(sample: SampleStore, dsn: str) -> None:
     """A corrupt store is migrated only with `unsound`."""
     sql(sample.path, "update results set sha256 = 'no' where idempotency_key = 'done-key'")
     with pytest.raises(Unavailable, match="not migrated because it failed verification: result"):
@@ -91,7 +91,7 @@ def test_an_unsound_store_is_not_moved_unasked(sample: SampleStore, dsn: str) ->
     assert not moved.verified.ok
 
 
-def test_the_command_says_what_it_did(sample: SampleStore, postgres: str) -> None:
+def test_the_command_prints_a_summary(sample: SampleStore, postgres: str) -> None:
     """The command prints both locations without the password, no progress bar in a pipe, and one-line
     errors.
     """
@@ -129,7 +129,7 @@ def test_ctrl_c_explains_how_to_resume(sample: SampleStore, dsn: str) -> None:
     assert tessera.migrate_store(sample.path, dsn).verified.ok
 
 
-def test_a_backup_of_a_database_is_postgresqls(sample: SampleStore, dsn: str) -> None:
+def test_backup_and_restore_reject_postgres(sample: SampleStore, dsn: str) -> None:
     """`backup` and `restore` reject a PostgreSQL store and point to PostgreSQL's own tools."""
     with tessera.open(dsn) as store, pytest.raises(InvalidRequest, match="pg_dump"):
         store.backup(sample.directory / "b.db")

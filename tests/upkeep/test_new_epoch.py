@@ -15,7 +15,7 @@ from tests.upkeep.conftest import SampleStore
 
 
 @pytest.fixture(params=["file", "database"])
-def place(sample: SampleStore, request: pytest.FixtureRequest) -> str:
+def store_url(sample: SampleStore, request: pytest.FixtureRequest) -> str:
     """The sample store's URL, on each engine."""
     if request.param == "file":
         return sample.path
@@ -24,17 +24,17 @@ def place(sample: SampleStore, request: pytest.FixtureRequest) -> str:
     return dsn
 
 
-def test_earlier_leases_and_numbers_are_invalidated(sample: SampleStore, place: str) -> None:
+def test_earlier_leases_and_numbers_are_invalidated(sample: SampleStore, store_url: str) -> None:
     """Leases are released, all counters continue above the epoch, receipts replay, and the store verifies."""
     held = sample.issued["held"]
-    with sample.open(place) as store:
+    with sample.open(store_url) as store:
         since = store.claim("q", "w")
         receipt = store.submit("done", 1, None, "done-key")
         before = store.events(limit=10_000)[-1].seq
-    epoch = tessera.new_epoch(place, runtime=sample.world.runtime())
+    epoch = tessera.new_epoch(store_url, runtime=sample.world.runtime())
 
     assert epoch.leases_ended == 2 if since else 1
-    with sample.open(place) as store:
+    with sample.open(store_url) as store:
         with pytest.raises(StaleLease):
             store.heartbeat("held", held.fencing_token)
         assert store.events(after=before)[0].seq == epoch.epoch
@@ -48,7 +48,7 @@ def test_earlier_leases_and_numbers_are_invalidated(sample: SampleStore, place: 
         assert store.verify().findings == []
 
 
-def test_a_database_that_was_rolled_back(sample: SampleStore, postgres: str, dsn: str) -> None:
+def test_leases_claimed_before_a_rollback_are_rejected(sample: SampleStore, postgres: str, dsn: str) -> None:
     """After a database is rolled back to a copy, a new epoch rejects leases claimed since the copy."""
     tessera.migrate_store(sample.path, dsn)
     older = dsn.rpartition("dbname=")[2].partition("&")[0]
@@ -64,13 +64,13 @@ def test_a_database_that_was_rolled_back(sample: SampleStore, postgres: str, dsn
                 store.submit(since.task_id, since.fencing_token, {}, "late")
             mine = [store.claim("q", "w") for _ in range(3)]
 
-        assert since.task_id in {one.task_id for one in mine if one}
+        assert since.task_id in {lease.task_id for lease in mine if lease}
     finally:
         with psycopg.connect(postgres, autocommit=True) as server:
             server.execute(f"drop database {older}_copy with (force)".encode())
 
 
-def test_the_command(sample: SampleStore) -> None:
+def test_the_command_reports_released_leases(sample: SampleStore) -> None:
     """`tessera new-epoch` reports the released leases. A missing store and a service URL are rejected."""
     done = subprocess.run(
         [sys.executable, "-m", "tessera.cli.main", "new-epoch", "--store", sample.path],

@@ -44,7 +44,7 @@ def test_a_backup_is_restored(sample: SampleStore) -> None:
         (t.task_id, "ready" if t.state == "leased" else t.state) for t in before
     ]
     assert (restored.replaced, restored.epoch.leases_ended) == (True, 1)
-    assert [(one.type, one.task_id) for one in events] == [
+    assert [(event.type, event.task_id) for event in events] == [
         ("store_restored", None),
         ("released", "held"),
         ("jobs_cancel_requested", "held"),
@@ -75,9 +75,9 @@ def test_no_token_is_reissued(sample: SampleStore) -> None:
         new = {}
         while lease := store.claim("q", "w"):
             new[lease.task_id] = lease.fencing_token
-        for old in [sample.issued["held"], *(one for one in since if one)]:
+        for old in [sample.issued["held"], *(lease for lease in since if lease)]:
             assert new[old.task_id] > old.fencing_token
-            for act in (
+            for action in (
                 lambda old=old: store.heartbeat(old.task_id, old.fencing_token),
                 lambda old=old: store.submit(old.task_id, old.fencing_token, 1, f"late-{old.task_id}"),
                 lambda old=old: store.split(old.task_id, old.fencing_token, [{"brief": {}}]),
@@ -86,11 +86,11 @@ def test_no_token_is_reissued(sample: SampleStore) -> None:
                 lambda old=old: store.register_job(old.task_id, old.fencing_token, "j2", "m"),
             ):
                 with pytest.raises(StaleLease):
-                    act()
+                    action()
         assert store.verify().findings == []
 
 
-def test_the_same_backup_restored_twice(sample: SampleStore) -> None:
+def test_restoring_twice_reuses_no_tokens(sample: SampleStore) -> None:
     """Restoring a backup again reuses no tokens, even if the store is gone and the clock has barely moved."""
     file, tokens = sample.backup(), []
     for _ in range(3):
@@ -107,7 +107,7 @@ def test_the_same_backup_restored_twice(sample: SampleStore) -> None:
     assert len(tokens) == len(set(tokens))
 
 
-def test_a_clock_that_went_back(sample: SampleStore) -> None:
+def test_a_restore_handles_a_clock_that_went_back(sample: SampleStore) -> None:
     """A restore over a readable store continues above its numbers and time, even if the clock went back."""
     file = sample.backup()
     sample.world.pass_seconds(1_000)
@@ -132,14 +132,18 @@ def test_event_and_result_numbers_are_not_reused(sample: SampleStore) -> None:
     with sample.open() as store:
         lease = store.claim("q", "w")
         store.submit(lease.task_id, lease.fencing_token, 1, "since")
-        (lost,) = (one.result_id for one in store.results(lease.task_id) if one.idempotency_key == "since")
+        (lost,) = (
+            result.result_id for result in store.results(lease.task_id) if result.idempotency_key == "since"
+        )
         seen = {event.seq: event.type for event in store.events(limit=10_000)}
     sample.restore(file, force=True)
     with sample.open() as store:
         after = store.events(after=max(seen), limit=10_000)
         lease = store.claim("q", "w")
         store.submit(lease.task_id, lease.fencing_token, 2, "anew")
-        (new,) = (one.result_id for one in store.results(lease.task_id) if one.idempotency_key == "anew")
+        (new,) = (
+            result.result_id for result in store.results(lease.task_id) if result.idempotency_key == "anew"
+        )
         assert store.verify().findings == []
         again = {event.seq: event.type for event in store.events(limit=10_000)}
 
@@ -168,16 +172,16 @@ def test_revoked_keys_stay_revoked(sample: SampleStore) -> None:
 
 def test_restore_to_a_new_path(sample: SampleStore) -> None:
     """A backup can be restored to a new path beside a running store. Stale sidecar files are ignored."""
-    file, place = sample.backup(), sample.directory / "new.db"
+    file, destination = sample.backup(), sample.directory / "new.db"
     with sample.open() as store:
         store.define_queue("only-here")
-        shutil.copy(sample.path + "-wal", f"{place}-wal")
-        shutil.copy(sample.path + "-shm", f"{place}-shm")
-        restored = sample.restore(file, str(place))
+        shutil.copy(sample.path + "-wal", f"{destination}-wal")
+        shutil.copy(sample.path + "-shm", f"{destination}-shm")
+        restored = sample.restore(file, str(destination))
         assert store.heartbeat("held", sample.issued["held"].fencing_token)
 
     assert (restored.replaced, restored.moved_aside) == (False, None)
-    with sample.open(str(place)) as store:
+    with sample.open(str(destination)) as store:
         assert store.verify().findings == []
         assert [queue.name for queue in store.queues()] == ["other", "q"]
 
@@ -216,7 +220,7 @@ def test_a_store_cannot_be_opened_while_it_is_replaced(sample: SampleStore) -> N
     """The store is locked during a restore, so no reader sees a partial state."""
     file, met = sample.backup(), []
 
-    def tell(what: str, done: int, of: int) -> None:
+    def on_progress(what: str, done: int, of: int) -> None:
         connection = apsw.Connection(sample.path)
         try:
             connection.execute("select count(*) from tasks").fetchall()
@@ -225,17 +229,17 @@ def test_a_store_cannot_be_opened_while_it_is_replaced(sample: SampleStore) -> N
             met.append("busy")
         connection.close()
 
-    sample.restore(file, force=True, tell=tell)
+    sample.restore(file, force=True, tell=on_progress)
     assert set(met) == {"busy"}
 
 
 def refused(sample: SampleStore, kind: type[tessera.TesseraError], words: str, file: str) -> None:
     """Assert that a restore fails, leaves the store unchanged, and leaves no files behind."""
-    before, beside = contents(sample.path), sorted(one.name for one in sample.directory.iterdir())
+    before, files_before = contents(sample.path), sorted(file.name for file in sample.directory.iterdir())
     with pytest.raises(kind, match=words):
         sample.restore(file, force=True)
     assert contents(sample.path) == before
-    assert sorted(one.name for one in sample.directory.iterdir()) == beside
+    assert sorted(file.name for file in sample.directory.iterdir()) == files_before
 
 
 def test_a_file_that_is_not_a_backup_is_rejected(sample: SampleStore) -> None:
@@ -255,7 +259,7 @@ def test_a_file_that_is_not_a_backup_is_rejected(sample: SampleStore) -> None:
     refused(sample, Unavailable, "newer Tessera", newer)
 
 
-def test_a_bad_backup_is_refused(sample: SampleStore) -> None:
+def test_a_corrupt_backup_is_rejected(sample: SampleStore) -> None:
     """A truncated or corrupt backup is rejected before the store is modified."""
     short, wrong = sample.backup("short"), sample.backup("wrong")
     Path(short).write_bytes(Path(short).read_bytes()[: 20 * 4096])
@@ -266,7 +270,7 @@ def test_a_bad_backup_is_refused(sample: SampleStore) -> None:
     assert sample.restore(wrong, force=True, unsound=True).replaced
 
 
-def test_a_damaged_store_is_put_aside(sample: SampleStore) -> None:
+def test_a_damaged_store_is_moved_aside(sample: SampleStore) -> None:
     """An unreadable store is moved aside with its write-ahead log, and the result gives the new path."""
     file = sample.backup()
     Path(sample.path).write_bytes(b"\x5a" * 50_000)
@@ -290,7 +294,7 @@ def test_another_programs_database_is_kept(sample: SampleStore) -> None:
         sample.restore(file, foreign, force=True)
 
 
-def test_old_conflicts_stay_conflicts(sample: SampleStore) -> None:
+def test_a_submit_lost_in_a_restore_cannot_be_retried(sample: SampleStore) -> None:
     """A retried submit whose result was lost in the restore is rejected, not stored twice."""
     file = sample.backup()
     with sample.open() as store:

@@ -32,7 +32,7 @@ def test_no_cursor_is_reused(sample: SampleStore) -> None:
         assert store.verify().findings == []
 
 
-def test_two_restores_of_feeds(sample: SampleStore) -> None:
+def test_feed_cursors_increase_across_two_restores(sample: SampleStore) -> None:
     """After two restores a feed still verifies, and its cursors still increase."""
     cursors = []
     for _ in range(2):
@@ -45,7 +45,7 @@ def test_two_restores_of_feeds(sample: SampleStore) -> None:
     assert cursors == sorted(set(cursors))
 
 
-def test_records_and_objects_come_back_as_they_were(sample: SampleStore) -> None:
+def test_records_and_objects_are_restored_exactly(sample: SampleStore) -> None:
     """The backup's versions are present, later ones are not, and new versions continue without a gap."""
     file = sample.backup()
     with sample.open() as store:
@@ -54,7 +54,10 @@ def test_records_and_objects_come_back_as_they_were(sample: SampleStore) -> None
         late = store.put_blob(b"late")
     sample.restore(file, force=True)
     with sample.open() as store:
-        assert [one.value for one in store.record_history("facts", "one").versions] == [{"n": 1}, {"n": 2}]
+        assert [version.value for version in store.record_history("facts", "one").versions] == [
+            {"n": 1},
+            {"n": 2},
+        ]
         assert store.get_object("nouns", "note") == b"two two"
         with pytest.raises(NotFound):
             store.get_blob(late)

@@ -22,7 +22,7 @@ CHECKS = ["pages", "references", "briefs", "receipts", "leases", "waits", "count
 CHECKS += ["records", "tombstones", "documents", "blobs", "objects", "buckets", "nouns", "feeds", "topics"]
 
 
-def test_a_sound_store_is_sound(sample: SampleStore) -> None:
+def test_the_sample_store_verifies(sample: SampleStore) -> None:
     """The sample store verifies, and every check covers at least one item."""
     with sample.open() as store:
         furnish(store)
@@ -34,18 +34,22 @@ def test_a_sound_store_is_sound(sample: SampleStore) -> None:
     assert [check.name for check in verified.checks if check.looked_at > 0] == CHECKS
 
 
-@pytest.mark.parametrize(("damage", "check", "thing", "words"), DAMAGE)
-def test_damage_is_found(sample: SampleStore, damage: str, check: str, thing: str, words: str) -> None:
+@pytest.mark.parametrize(("damage", "check", "subject", "words"), DAMAGE)
+def test_damage_is_found(sample: SampleStore, damage: str, check: str, subject: str, words: str) -> None:
     """Each corruption is found by the expected check, which names the affected item."""
     sql(sample.path, damage)
     with sample.open() as store:
         verified = store.verify()
 
     assert not verified.ok
-    descriptions = [f"{one.thing} {one.says}" for one in verified.findings if one.check == check]
-    assert any(one.startswith(thing) or thing in one for one in descriptions), verified.findings
-    assert any(words in one for one in descriptions), descriptions
-    assert next(one.wrong for one in verified.checks if one.name == check) >= len(descriptions)
+    descriptions = [
+        f"{finding.thing} {finding.says}" for finding in verified.findings if finding.check == check
+    ]
+    assert any(description.startswith(subject) or subject in description for description in descriptions), (
+        verified.findings
+    )
+    assert any(words in description for description in descriptions), descriptions
+    assert next(entry.wrong for entry in verified.checks if entry.name == check) >= len(descriptions)
 
 
 def test_damaged_pages_are_found(sample: SampleStore) -> None:
@@ -58,9 +62,9 @@ def test_damaged_pages_are_found(sample: SampleStore) -> None:
     with sample.open() as store:
         verified = store.verify()
 
-    assert [one.thing for one in verified.findings if one.check == "pages"] == ["file"]
-    assert {one.check for one in verified.findings} == {"pages"}
-    assert next(one.looked_at for one in verified.checks if one.name == "tasks") > 5
+    assert [finding.thing for finding in verified.findings if finding.check == "pages"] == ["file"]
+    assert {finding.check for finding in verified.findings} == {"pages"}
+    assert next(check.looked_at for check in verified.checks if check.name == "tasks") > 5
 
 
 def test_a_destroyed_table_does_not_hide_the_rest(sample: SampleStore) -> None:
@@ -76,8 +80,8 @@ def test_a_destroyed_table_does_not_hide_the_rest(sample: SampleStore) -> None:
         verified = store.verify()
 
     assert not verified.ok
-    assert {one.check for one in verified.findings} == {"pages"}
-    assert any("too damaged to run the remaining checks" in one.says for one in verified.findings)
+    assert {finding.check for finding in verified.findings} == {"pages"}
+    assert any("too damaged to run the remaining checks" in finding.says for finding in verified.findings)
 
 
 def test_findings_are_truncated(sample: SampleStore) -> None:
@@ -87,25 +91,25 @@ def test_findings_are_truncated(sample: SampleStore) -> None:
         sql(sample.path, "update briefs set sha256 = 'x'")
         verified = store.verify()
 
-    briefs = next(one for one in verified.checks if one.name == "briefs")
+    briefs = next(check for check in verified.checks if check.name == "briefs")
     assert briefs.wrong == briefs.looked_at >= 100
     assert len(verified.findings) == FINDINGS_PER_CHECK_MAX
 
 
-def test_many_rows_take_many_pages(sample: SampleStore) -> None:
+def test_every_page_of_rows_is_checked(sample: SampleStore) -> None:
     """Rows after the first page are checked too, and progress is reported."""
     progress = []
     with sample.open() as store:
         store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}, "task_id": f"n{n}"} for n in range(99)])
         sql(sample.path, "update briefs set sha256 = 'x' where serial = " + SERIAL.format("n98"))
-        verified = store.verify(tell=lambda *news: progress.append(news))
+        verified = store.verify(tell=lambda *update: progress.append(update))
 
-    assert [one.thing for one in verified.findings] == ["task n98"]
+    assert [finding.thing for finding in verified.findings] == ["task n98"]
     assert [done for what, done, _ in progress if what == "briefs"] == [0, 32, 64, 96, 109, 109]
     assert progress[0] == ("pages", 0, 1)
 
 
-def test_verify_beside_writers(sample: SampleStore) -> None:
+def test_verify_works_under_concurrent_writes(sample: SampleStore) -> None:
     """A store verifies at any moment while another process claims and submits tasks."""
     code = (
         "import sys, tessera\n"
@@ -129,19 +133,19 @@ def test_verify_beside_writers(sample: SampleStore) -> None:
     assert runs > 1
 
 
-def test_verify_on_the_loop(sample: SampleStore) -> None:
+def test_verify_works_with_the_event_loop_engine(sample: SampleStore) -> None:
     """Verification also works with the event-loop engine."""
     with open_on_loop(sample.path, runtime=sample.world.runtime()) as store:
         assert store.verify().ok
 
 
-def test_only_the_owner_may(sample: SampleStore) -> None:
+def test_api_keys_cannot_verify_or_back_up(sample: SampleStore) -> None:
     """No API key can verify or back up a store, not even an admin key."""
     with sample.open() as store:
         holder = store.as_key(sample.issued["key"].key)
-        for act in (holder.verify, lambda: holder.backup(str(sample.directory / "b.db"))):
+        for action in (holder.verify, lambda: holder.backup(str(sample.directory / "b.db"))):
             with pytest.raises(ScopeDenied, match="owner"):
-                act()
+                action()
 
 
 def test_a_store_without_maintenance_rejects_verify(sample: SampleStore) -> None:
@@ -154,13 +158,13 @@ def test_a_store_without_maintenance_rejects_verify(sample: SampleStore) -> None
         store.verify()
 
 
-def test_an_empty_store_is_sound() -> None:
+def test_an_empty_store_verifies() -> None:
     """A new, empty store verifies."""
     with temporary_store() as store:
         assert store.verify().ok
 
 
-def test_an_index_of_words_that_has_been_merged_since_is_sound() -> None:
+def test_a_search_index_changed_by_another_connection_verifies() -> None:
     """The full-text indexes verify on a reused connection after other connections have changed them."""
     with temporary_store() as store:
         version = 0

@@ -44,7 +44,7 @@ def test_a_year_of_work(tmp_path: Path) -> None:
             store.reap()
             sizes[day] = _connection(store).pragma("page_count") * _connection(store).pragma("page_size")
             if LONG and (day % DAYS_KEPT == 0 or day in (1, DAYS)):
-                ratio = _claim_by_one_in_a_new_store(store, tmp_path / f"new-{day}.db")
+                ratio = _claim_time_ratio(store, tmp_path / f"new-{day}.db")
                 print(f"day {day}: {sizes[day]:,} bytes, a claim {ratio:.2f} times one in a new store")  # noqa: T201
 
         assert store.counts().queues["q"].done <= (DAYS_KEPT + 1) * TASKS_A_DAY
@@ -61,12 +61,12 @@ def _work(store: Tessera, number: int) -> None:
         while leases := store.claim_batch("q", "w", CLAIMS_PER_BATCH_MAX):
             store.submit_batch(
                 {
-                    "task_id": one.task_id,
+                    "task_id": lease.task_id,
                     "fencing_token": 1,
                     "idempotency_key": uuid.uuid4().hex,
                     "output": "ok",
                 }
-                for one in leases
+                for lease in leases
             )
 
 
@@ -74,18 +74,18 @@ def _connection(store: Tessera) -> apsw.Connection:
     return store._transport._engine._writer.connection
 
 
-def _claim_by_one_in_a_new_store(store: Tessera, path: Path) -> float:
+def _claim_time_ratio(store: Tessera, path: Path) -> float:
     """Return the ratio of claim times between this store and a new one. It is printed, not asserted."""
     with tessera.open(str(path)) as new:
         new.define_queue("q")
         seconds: dict[Tessera, list[float]] = {store: [], new: []}
         for _ in range(200):
-            for one, taken in seconds.items():
-                one.enqueue(queue="q", kind="k", brief={})
+            for measured, taken in seconds.items():
+                measured.enqueue(queue="q", kind="k", brief={})
                 start = time.perf_counter()
-                lease = one.claim("q", "w")
+                lease = measured.claim("q", "w")
                 taken.append(time.perf_counter() - start)
-                one.submit(lease.task_id, lease.fencing_token, None, uuid.uuid4().hex)
+                measured.submit(lease.task_id, lease.fencing_token, None, uuid.uuid4().hex)
     return median(seconds[store]) / median(seconds[new])
 
 

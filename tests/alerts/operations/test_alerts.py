@@ -15,7 +15,7 @@ def test_an_unwatched_store_has_no_alerts(harness: StoreHarness) -> None:
     assert (response.alerts, response.is_watched, response.next) == ([], False, None)
 
 
-def test_refusals(harness: StoreHarness) -> None:
+def test_alerts_require_an_admin_key(harness: StoreHarness) -> None:
     """Alerts cover all queues, so they need an admin key."""
     keyed = harness.key(queues=["q"])
 

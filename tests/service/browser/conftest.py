@@ -22,9 +22,9 @@ WAIT_MS = 15_000
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     """Serve a busy store for the module, and check afterwards that the log has no tracebacks."""
-    folder = tmp_path_factory.mktemp("service")
-    fill(folder / "store.db")
-    with serving(folder) as running:
+    directory = tmp_path_factory.mktemp("service")
+    fill(directory / "store.db")
+    with serving(directory) as running:
         yield running
         assert "Traceback" not in running.log.read_text()
 
@@ -50,27 +50,27 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture
-def opened(service: Running, browser: Browser) -> Iterator[Callable[..., Page]]:
+def open_page(service: Running, browser: Browser) -> Iterator[Callable[..., Page]]:
     """Open pages in separate browser contexts, and check afterwards that none logged a console error."""
     contexts: list[BrowserContext] = []
-    said: list[str] = []
+    console_errors: list[str] = []
 
-    def opened(path: str, **options: Any) -> Page:
+    def open_page(path: str, **options: Any) -> Page:
         context = browser.new_context(base_url=f"http://{HOST}:{service.port}", **options)
         contexts.append(context)
         page = context.new_page()
         page.set_default_timeout(WAIT_MS)
-        page.on("console", lambda message: said.append(message.text))
-        page.on("pageerror", lambda error: said.append(str(error)))
-        page.on("dialog", lambda dialog: (said.append(dialog.message), dialog.dismiss()))
+        page.on("console", lambda message: console_errors.append(message.text))
+        page.on("pageerror", lambda error: console_errors.append(str(error)))
+        page.on("dialog", lambda dialog: (console_errors.append(dialog.message), dialog.dismiss()))
         page.goto(path)
         return page
 
-    yield opened
+    yield open_page
     for context in contexts:
         context.close()
-    refused = "Failed to load resource: the server responded with a status of"  # what a test asks for
-    assert [text for text in said if not text.startswith(refused)] == []
+    refused = "Failed to load resource: the server responded with a status of"  # tests cause these
+    assert [text for text in console_errors if not text.startswith(refused)] == []
 
 
 def sign_in(page: Page, key: str) -> None:
@@ -81,7 +81,7 @@ def sign_in(page: Page, key: str) -> None:
     page.get_by_role("button", name="Sign out").wait_for()
 
 
-def faults(page: Page, *rules: str) -> list[str]:
+def violations(page: Page, *rules: str) -> list[str]:
     """Return the page's axe-core violations, for all rules or the given ones.
 
     The script is injected by the test, because the page's Content Security Policy would block it.
@@ -90,7 +90,7 @@ def faults(page: Page, *rules: str) -> list[str]:
     page.evaluate("axe => { if (!window.axe) (0, eval)(axe); }", AXE.read_text(encoding="utf-8"))
     found = page.evaluate("rules => axe.run(rules.length ? { runOnly: rules } : {})", list(rules))
     return [
-        f"{one['id']} ({one['impact']}): {node['target']} {node['failureSummary']}"
-        for one in found["violations"]
-        for node in one["nodes"]
+        f"{violation['id']} ({violation['impact']}): {node['target']} {node['failureSummary']}"
+        for violation in found["violations"]
+        for node in violation["nodes"]
     ]

@@ -13,29 +13,31 @@ from tests.service.browser.conftest import chromium, sign_in
 from tests.service.browser.swarm import fill
 from tests.service.running import HOST, serving
 
-FOLDER = Path(__file__).parents[3] / "docs" / "pictures"
-DESK: dict[str, Any] = {"viewport": {"width": 1_200, "height": 760}, "color_scheme": "light"}
+DIRECTORY = Path(__file__).parents[3] / "docs" / "pictures"
+DESKTOP: dict[str, Any] = {"viewport": {"width": 1_200, "height": 760}, "color_scheme": "light"}
 PHONE: dict[str, Any] = {"viewport": {"width": 390, "height": 780}, "color_scheme": "dark"}
 QUALITY = 82
 
 
 def main() -> None:
     """Take all screenshots, using a generated store."""
-    FOLDER.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory() as folder, chromium() as browser:
-        fill(Path(folder) / "store.db")
-        with serving(Path(folder)) as service:
+    DIRECTORY.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory() as directory, chromium() as browser:
+        fill(Path(directory) / "store.db")
+        with serving(Path(directory)) as service:
             address = f"http://{HOST}:{service.port}"
-            [overview] = _taken(browser, address, service.admin, ["/admin"], DESK)
-            (FOLDER / "overview.webp").write_bytes(overview)
+            [overview] = _take_screenshots(browser, address, service.admin, ["/admin"], DESKTOP)
+            (DIRECTORY / "overview.webp").write_bytes(overview)
             task = service.get("/v1/task-search?state=waiting&limit=1").json["tasks"][0]["task_id"]
             paths = ["/admin", "/admin/tasks?state=dead", f"/work/tasks/{task}", "/admin/workers"]
-            phones = _taken(browser, address, service.admin, paths, PHONE)
-            (FOLDER / "phone.webp").write_bytes(_beside(browser, phones))
+            phones = _take_screenshots(browser, address, service.admin, paths, PHONE)
+            (DIRECTORY / "phone.webp").write_bytes(_side_by_side(browser, phones))
 
 
-def _taken(browser: Browser, address: str, key: str, paths: list[str], look: dict[str, Any]) -> list[bytes]:
-    with browser.new_context(base_url=address, **look) as context:
+def _take_screenshots(
+    browser: Browser, address: str, key: str, paths: list[str], options: dict[str, Any]
+) -> list[bytes]:
+    with browser.new_context(base_url=address, **options) as context:
         page = context.new_page()
         page.goto("/admin")
         sign_in(page, key)
@@ -55,7 +57,7 @@ def _webp(page: Page) -> bytes:
     return base64.b64decode(taken["data"])
 
 
-def _beside(browser: Browser, pictures: list[bytes]) -> bytes:
+def _side_by_side(browser: Browser, pictures: list[bytes]) -> bytes:
     """Combine several pictures side by side."""
     width, height = PHONE["viewport"]["width"], PHONE["viewport"]["height"]
     gap = 16
@@ -64,7 +66,7 @@ def _beside(browser: Browser, pictures: list[bytes]) -> bytes:
     ) as context:
         page = context.new_page()
         images = "".join(
-            f'<img src="data:image/webp;base64,{base64.b64encode(one).decode()}">' for one in pictures
+            f'<img src="data:image/webp;base64,{base64.b64encode(picture).decode()}">' for picture in pictures
         )
         page.set_content(f'<body style="margin:0;display:flex;gap:{gap}px;background:#fff">{images}')
         page.wait_for_function("() => [...document.images].every(one => one.complete)")

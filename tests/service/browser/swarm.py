@@ -26,7 +26,7 @@ QUESTIONS = (
     "May I delete the branch release/1.4? Nobody has pushed to it since March.",
     "The invoice says 1,200 €, the contract 1,020 €. Which is right?",
 )
-LAST = 100  # the priority by which a task is claimed at once
+TOP_PRIORITY = 100  # a priority high enough for the task to be claimed next
 
 
 def fill(path: Path) -> None:
@@ -34,14 +34,14 @@ def fill(path: Path) -> None:
     with tessera.open(str(path)) as store:
         for name in QUEUES:
             store.define_queue(name, max_attempts=1, lease_seconds=3_600, heartbeat_seconds=600)
-        dead, asked = sum(ERRORS.values()), 21
-        tasks = [_task(number) for number in range(TASKS - dead - asked)]
-        for place in range(0, len(tasks), 1_000):
-            store.enqueue_batch(tasks[place : place + 1_000])
+        dead, questions = sum(ERRORS.values()), 21
+        tasks = [_task(number) for number in range(TASKS - dead - questions)]
+        for start in range(0, len(tasks), 1_000):
+            store.enqueue_batch(tasks[start : start + 1_000])
         for number, name in enumerate(QUEUES):
             _finish(store, name, f"worker-{number % 12}")
         _fail(store)
-        for number in range(asked):
+        for number in range(questions):
             lease = _next(store, QUEUES[number * 7 % 50], f"claude-{number % 4}", number)
             question = QUESTIONS[number % len(QUESTIONS)]
             store.park(*lease, question, resume_within=3_600 * (number + 1))
@@ -59,8 +59,8 @@ def _task(number: int) -> dict[str, Any]:
 def _finish(store: tessera.Tessera, queue: str, worker: str) -> None:
     leases = store.claim_batch(queue, worker, 60)
     store.submit_batch(
-        {"task_id": one.task_id, "fencing_token": 1, "output": "fine", "idempotency_key": one.task_id}
-        for one in leases
+        {"task_id": lease.task_id, "fencing_token": 1, "output": "fine", "idempotency_key": lease.task_id}
+        for lease in leases
     )
 
 
@@ -76,7 +76,7 @@ def _fail(store: tessera.Tessera) -> None:
 
 def _next(store: tessera.Tessera, queue: str, worker: str, number: int) -> tuple[str, int]:
     """Enqueue a task and claim it."""
-    store.enqueue({**_task(number), "queue": queue, "priority": LAST})
+    store.enqueue({**_task(number), "queue": queue, "priority": TOP_PRIORITY})
     lease = store.claim(queue, worker)
     assert lease is not None
     return lease.task_id, lease.fencing_token

@@ -12,11 +12,11 @@ from typing import Literal
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.service.browser.conftest import WAIT_MS, faults, sign_in
-from tests.service.pages.browsing import parked
+from tests.service.browser.conftest import WAIT_MS, sign_in, violations
+from tests.service.pages.ui_client import parked
 from tests.service.running import Running
 
-Opened = Callable[..., Page]
+OpenPage = Callable[..., Page]
 SCHEMA = {
     "type": "object",
     "properties": {
@@ -28,7 +28,7 @@ SCHEMA = {
     },
     "required": ["ship"],
 }
-LOOKS: tuple[tuple[int, int, Literal["light", "dark"]], ...] = (
+VIEWPORTS: tuple[tuple[int, int, Literal["light", "dark"]], ...] = (
     (1_440, 1_000, "light"),
     (1_440, 1_000, "dark"),
     (390, 844, "dark"),
@@ -37,7 +37,7 @@ LOOKS: tuple[tuple[int, int, Literal["light", "dark"]], ...] = (
 
 
 @pytest.fixture(scope="module")
-def places(service: Running) -> dict[str, str]:
+def page_paths(service: Running) -> dict[str, str]:
     """Return the paths of the pages to check, by name."""
     dead = service.get("/v1/task-search?state=dead&limit=1").json["tasks"][0]["task_id"]
     queue = service.queue("family")
@@ -46,7 +46,7 @@ def places(service: Running) -> dict[str, str]:
     lease = service.claim(queue).json
     split = {"children": [{"brief": {}, "kind": "child"}, {"brief": {}, "kind": "child", "after": [0]}]}
     service.post("/v1/tasks/split", {"task_id": first, "fencing_token": lease["fencing_token"], **split})
-    asked = parked(
+    question = parked(
         service,
         service.queue("asking"),
         "Which of the two, and why?\nTell me.",
@@ -70,38 +70,38 @@ def places(service: Running) -> dict[str, str]:
         "board": "/board",
         "questions": "/work",
         "queue": "/admin/queues/infra-build",
-        "answer": f"/work/tasks/{asked}",
+        "answer": f"/work/tasks/{question}",
     }
 
 
-def test_everybody_can_use_the_pages(service: Running, places: dict[str, str], opened: Opened) -> None:
+def test_pages_are_accessible(service: Running, page_paths: dict[str, str], open_page: OpenPage) -> None:
     """No page has axe-core violations or horizontal overflow, on desktop or phone, in light or dark mode.
 
     Set TESSERA_PICTURES to a directory to save screenshots.
     """
-    page = opened("/admin", viewport={"width": 1_440, "height": 1_000}, reduced_motion="reduce")
-    found = {"sign-in": faults(page)}
+    page = open_page("/admin", viewport={"width": 1_440, "height": 1_000}, reduced_motion="reduce")
+    found = {"sign-in": violations(page)}
     sign_in(page, service.admin)
-    for name, path in places.items():
+    for name, path in page_paths.items():
         page.goto(path)
-        for width, height, scheme in LOOKS:
+        for width, height, scheme in VIEWPORTS:
             page.set_viewport_size({"width": width, "height": height})
             page.emulate_media(color_scheme=scheme)
             assert page.evaluate("() => document.documentElement.scrollWidth") <= width, (name, width)
-            if (width, scheme) in {(1_440, "light"), (390, "dark")}:  # each width and each set of colours
-                found[f"{name}, {width}, {scheme}"] = faults(page)
-            if (folder := os.environ.get("TESSERA_PICTURES")) is not None:
-                page.screenshot(path=Path(folder) / f"{name}-{width}-{scheme}.png")
+            if (width, scheme) in {(1_440, "light"), (390, "dark")}:  # covers both widths and both themes
+                found[f"{name}, {width}, {scheme}"] = violations(page)
+            if (directory := os.environ.get("TESSERA_PICTURES")) is not None:
+                page.screenshot(path=Path(directory) / f"{name}-{width}-{scheme}.png")
 
     assert {name: wrong for name, wrong in found.items() if wrong} == {}
 
 
-def test_what_failed_is_understood_and_requeued(service: Running, opened: Opened) -> None:
+def test_dead_tasks_can_be_inspected_and_requeued(service: Running, open_page: OpenPage) -> None:
     """Five clicks inspect and requeue 21 dead tasks with three causes. One more undoes the last requeue."""
-    page = opened("/admin", viewport={"width": 390, "height": 844})
+    page = open_page("/admin", viewport={"width": 390, "height": 844})
     sign_in(page, service.admin)
     clicks: list[str] = []
-    page.expose_function("clicked", lambda said: clicks.append(said))
+    page.expose_function("clicked", lambda message: clicks.append(message))
     page.add_init_script("addEventListener('click', event => clicked(event.target.textContent), true)")
     page.reload()
     page.get_by_role("link", name="Timeout after").click()
@@ -125,11 +125,11 @@ def test_what_failed_is_understood_and_requeued(service: Running, opened: Opened
     assert page.evaluate("() => window.stays")
 
 
-def test_finds_and_cancels_by_keyboard(service: Running, opened: Opened) -> None:
+def test_tasks_can_be_found_and_cancelled_by_keyboard(service: Running, open_page: OpenPage) -> None:
     """Tasks can be found, selected and cancelled by keyboard. The selection survives a live refresh."""
     queue = service.queue("keyboard")
     tasks = [service.enqueue(queue, brief={"title": f"Xyzzy {n}"}) for n in range(3)]
-    page = opened("/admin/tasks")
+    page = open_page("/admin/tasks")
     sign_in(page, service.admin)
     page.get_by_role("searchbox").focus()
     page.keyboard.type("xyzzy")
@@ -152,15 +152,15 @@ def test_finds_and_cancels_by_keyboard(service: Running, opened: Opened) -> None
     page.keyboard.press("Enter")
     expect(page.get_by_role("status").first).to_contain_text("3 tasks cancelled.")
 
-    assert {service.get(f"/v1/tasks/{one}").json["cancel_reason"] for one in tasks} == {"no longer wanted"}
+    assert {service.get(f"/v1/tasks/{task}").json["cancel_reason"] for task in tasks} == {"no longer wanted"}
     assert service.get(f"/v1/tasks/{later}").json["state"] == "ready"
 
 
-def test_a_person_answers_a_park(service: Running, opened: Opened) -> None:
+def test_a_user_answers_a_parked_task(service: Running, open_page: OpenPage) -> None:
     """A user follows a link, signs in and answers. The worker's next lease contains the answer."""
     queue = service.queue("answer")
     task_id = parked(service, queue, "Shall we?", input_schema=SCHEMA)
-    page = opened(f"/work/tasks/{task_id}")
+    page = open_page(f"/work/tasks/{task_id}")
     sign_in(page, service.key(queues=[queue]))
     expect(page.get_by_label("Question", exact=True)).to_have_text("Shall we?")
     page.get_by_label("Ship it?").select_option("yes")
@@ -180,12 +180,12 @@ def test_a_person_answers_a_park(service: Running, opened: Opened) -> None:
     }
 
 
-def test_ones_own_park_is_refused(service: Running, opened: Opened) -> None:
+def test_a_key_cannot_answer_a_task_it_parked(service: Running, open_page: OpenPage) -> None:
     """The key that parked a task cannot answer it."""
     queue = service.queue("own")
     key = service.key(queues=[queue])
     task_id = parked(service, queue, key=key)
-    page = opened("/work")
+    page = open_page("/work")
     sign_in(page, key)
     expect(page.get_by_role("main")).to_contain_text("no open questions")
     page.goto(f"/work/tasks/{task_id}")
@@ -193,9 +193,9 @@ def test_ones_own_park_is_refused(service: Running, opened: Opened) -> None:
     expect(page.get_by_role("alert")).to_contain_text("may not resume it")
 
 
-def test_a_refused_schedule_can_be_mended(service: Running, opened: Opened) -> None:
+def test_an_invalid_schedule_can_be_corrected(service: Running, open_page: OpenPage) -> None:
     """An invalid schedule shows the error and keeps the input."""
-    page = opened("/admin")
+    page = open_page("/admin")
     sign_in(page, service.admin)
     page.goto("/admin/schedules")
     page.get_by_text("New schedule…").click()
@@ -214,9 +214,9 @@ def test_a_refused_schedule_can_be_mended(service: Running, opened: Opened) -> N
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
-def test_a_refused_limit_can_be_mended(service: Running, opened: Opened) -> None:
+def test_an_invalid_limit_can_be_corrected(service: Running, open_page: OpenPage) -> None:
     """An invalid limit shows the error and keeps the input."""
-    page = opened("/admin")
+    page = open_page("/admin")
     sign_in(page, service.admin)
     page.goto("/admin/queues/infra-build/limits")
     page.get_by_text("New limit…").click()
@@ -230,11 +230,11 @@ def test_a_refused_limit_can_be_mended(service: Running, opened: Opened) -> None
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
-def test_a_forged_form_is_refused(service: Running, opened: Opened) -> None:
+def test_a_forged_form_is_rejected(service: Running, open_page: OpenPage) -> None:
     """Forms with a wrong CSRF token or from another origin are rejected."""
     queue = service.queue("forged")
     task_id = parked(service, queue)
-    page = opened("/work")
+    page = open_page("/work")
     sign_in(page, service.admin)
     page.goto(f"/work/tasks/{task_id}")
     page.locator('form.card input[name="form"]').evaluate("(input) => { input.value = 'x'; }")
@@ -252,40 +252,40 @@ def test_a_forged_form_is_refused(service: Running, opened: Opened) -> None:
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"
 
 
-def test_a_key_that_ends_ends_the_session(service: Running, opened: Opened) -> None:
+def test_an_expired_key_ends_the_session(service: Running, open_page: OpenPage) -> None:
     """After the key expires, the next click shows the sign-in form with the reason."""
-    page = opened("/work")
+    page = open_page("/work")
     sign_in(page, service.key(name="short"))
-    beside = sqlite3.connect(service.store)
-    with beside:
-        beside.execute("update keys set expires_at = 1 where name = 'short'")
-    beside.close()
+    connection = sqlite3.connect(service.store)
+    with connection:
+        connection.execute("update keys set expires_at = 1 where name = 'short'")
+    connection.close()
     page.get_by_role("link", name="Questions").first.click()
 
     expect(page.get_by_role("alert")).to_contain_text("expired or been revoked")
 
 
-def test_html_is_text(service: Running, opened: Opened) -> None:
+def test_html_is_escaped(service: Running, open_page: OpenPage) -> None:
     """HTML in a brief, reason or schema is shown as text and never runs or loads anything."""
     evil = "</textarea></pre><script>alert(1)</script><img src=/x onerror=alert(2)><svg onload=alert(3)>"
     schema = {"type": "object", "properties": {evil: {"enum": [evil], "description": evil}}}
     task_id = parked(service, service.queue("evil"), evil, brief={evil: evil}, input_schema=schema)
-    page = opened("/work")
-    asked: list[str] = []
-    page.on("request", lambda request: asked.append(request.url))
+    page = open_page("/work")
+    requests: list[str] = []
+    page.on("request", lambda request: requests.append(request.url))
     sign_in(page, service.admin)
     for path in ("/work", f"/work/tasks/{task_id}", f"/admin/tasks/{task_id}"):
         page.goto(path)
         assert page.locator("script:not([src^='/pages/']), img").count() == 0
 
     expect(page.get_by_label("Question", exact=True)).to_have_text(evil)
-    assert [url for url in asked if url.endswith("/x")] == []
+    assert [url for url in requests if url.endswith("/x")] == []
 
 
-def test_the_board_is_alive(service: Running, opened: Opened) -> None:
+def test_the_board_refreshes_in_place(service: Running, open_page: OpenPage) -> None:
     """The board refreshes in place, keeps the focus, can be paused, and works without JavaScript."""
     queue = service.queue("alive")
-    page = opened("/board")
+    page = open_page("/board")
     row = page.get_by_role("row").filter(has=page.get_by_role("rowheader", name=queue, exact=True))
     expect(row.get_by_role("cell").first).to_have_text("0")
     page.get_by_role("region", name="Queues").focus()
@@ -294,19 +294,19 @@ def test_the_board_is_alive(service: Running, opened: Opened) -> None:
     assert page.evaluate("() => document.activeElement.className") == "wide"
     page.get_by_role("button", name="Pause updates").click()
     expect(page.get_by_role("button", name="Pause updates")).to_have_attribute("aria-pressed", "true")
-    plain = opened("/board", java_script_enabled=False)
+    plain = open_page("/board", java_script_enabled=False)
 
     expect(plain.get_by_role("rowheader", name=queue, exact=True)).to_be_visible()
     expect(plain.get_by_role("link", name="Pause updates")).to_be_visible()
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1_440, "light"), (390, "dark")])
-def test_everybody_can_read_the_docs(opened: Opened, width: int, scheme: str) -> None:
+def test_the_api_reference_is_accessible(open_page: OpenPage, width: int, scheme: str) -> None:
     """The API reference has no overflow or axe-core violations in either theme or width.
 
     Only the first few entries are checked. The rest use the same template and would take half a minute.
     """
-    page = opened("/docs", viewport={"width": width, "height": 900}, color_scheme=scheme)
+    page = open_page("/docs", viewport={"width": width, "height": 900}, color_scheme=scheme)
     for path in ("/docs", "/docs/models"):
         page.goto(path)
         wide = page.evaluate(
@@ -316,12 +316,12 @@ def test_everybody_can_read_the_docs(opened: Opened, width: int, scheme: str) ->
         page.evaluate("() => [...document.querySelectorAll('article')].slice(5).forEach(one => one.remove())")
         for summary in page.locator("summary").all():
             summary.click()
-        assert faults(page) == [], path
+        assert violations(page) == [], path
 
 
-def test_the_docs_are_read_without_a_script(opened: Opened) -> None:
+def test_the_api_reference_works_without_javascript(open_page: OpenPage) -> None:
     """The API reference can be navigated by keyboard and without JavaScript."""
-    page = opened("/docs", java_script_enabled=False)
+    page = open_page("/docs", java_script_enabled=False)
     page.get_by_role("navigation", name="Operations").get_by_role(
         "link", name="POST /v1/tasks/claim"
     ).first.focus()

@@ -20,12 +20,12 @@ from tessera.surface import Row
 from tests.service.openapi.error_scan import table_entry
 
 
-def test_a_new_row_is_described_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_operation_is_documented_automatically(monkeypatch: pytest.MonkeyPatch) -> None:
     """A new operation needs only its row and the generated error list."""
 
-    def paint(tx: Any, runtime: Any, caller: Any, ask: Any) -> Any:
+    def paint(tx: Any, runtime: Any, caller: Any, request: Any) -> Any:
         """Paint it. Twice is once."""
-        raise NotFound if ask.door is None else InvalidState
+        raise NotFound if request.door is None else InvalidState
 
     class Paint(Model, frozen=True):
         """What to paint."""
@@ -59,13 +59,13 @@ class Lost(Model, frozen=True, tag_field="status", tag="lost"):
     """A losing result."""
 
 
-def bet(ask: models.QueueRef) -> Operation[Won | Lost]:
+def bet(request: models.QueueRef) -> Operation[Won | Lost]:
     """Place a bet."""
     yield TakeBytes()
     return Lost()
 
 
-def test_an_answer_of_several_models_is_described() -> None:
+def test_a_union_response_is_documented() -> None:
     """A union result is documented with each model and its discriminator."""
     schemas = Schemas()
     described = Operations(schemas, Responses(schemas)).of(
@@ -74,10 +74,10 @@ def test_an_answer_of_several_models_is_described() -> None:
     content = described["responses"]["200"]["content"]["application/json"]
 
     assert content["example"]["status"] == "won"
-    told = jsonschema.Draft202012Validator(
+    validator = jsonschema.Draft202012Validator(
         {**content["schema"], "components": {"schemas": schemas.definitions}}
     )
-    told.validate({"status": "lost"})
-    told.validate({"status": "won", "prize": 1})
-    assert not told.is_valid({"status": "lost", "prize": 1})
-    assert not told.is_valid({"prize": 1})
+    validator.validate({"status": "lost"})
+    validator.validate({"status": "won", "prize": 1})
+    assert not validator.is_valid({"status": "lost", "prize": 1})
+    assert not validator.is_valid({"prize": 1})

@@ -24,8 +24,8 @@ from tessera.service.openapi.document import document
 from tessera.service.openapi.errors import http_errors
 from tessera.surface import SURFACE
 from tests.service.openapi.error_scan import raised_by
+from tests.service.operation_data import ROWS, OperationData, call_operation
 from tests.service.running import Reply, Running, serving
-from tests.service.stage import ROWS, Stage, ask
 from tests.support.refusals import EVERY_VERB, REFUSALS
 
 OPERATIONS = {
@@ -47,7 +47,7 @@ def validator(schema: dict[str, Any]) -> jsonschema.Draft202012Validator:
     return jsonschema.Draft202012Validator({**schema, "components": document()["components"]})
 
 
-def followed(part: dict[str, Any]) -> dict[str, Any]:
+def resolve(part: dict[str, Any]) -> dict[str, Any]:
     """Resolve a `$ref` in the document."""
     if "$ref" not in part:
         return part
@@ -62,10 +62,10 @@ def operation_of(name: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("name", ROWS)
-def test_every_row_is_described(name: str) -> None:
+def test_every_operation_is_documented(name: str) -> None:
     """Each HTTP row is an operation or a flag of one, and each request field is documented exactly once."""
     row, operation = ROWS[name], operation_of(name)
-    parameters = {one["name"].lower().replace("-", "_") for one in operation["parameters"]}
+    parameters = {parameter["name"].lower().replace("-", "_") for parameter in operation["parameters"]}
     if row.flag is None:
         assert operation["operationId"] == name
     else:
@@ -73,43 +73,43 @@ def test_every_row_is_described(name: str) -> None:
     body: set[str] = set()
     if row.body == "json" and not row.reads:
         (content,) = operation["requestBody"]["content"].values()
-        body = set(followed(content["schema"])["properties"])
+        body = set(resolve(content["schema"])["properties"])
     fields = set(row.ask.__struct_fields__) - ({"content_type"} if row.body == "bytes" else set())
     assert fields <= parameters | body
     assert not parameters & body
 
 
-def test_every_path_of_the_service_is_described(service: Running) -> None:
+def test_every_route_is_documented(service: Running) -> None:
     """Every path in the service's source is a page or is documented, and every documented path is served."""
-    named = set()
+    paths = set()
     for module in pkgutil.walk_packages(tessera.service.__path__, "tessera.service."):
-        held = vars(importlib.import_module(module.name)).values()
-        named |= {
-            one.rstrip("/")
-            for one in held
-            if isinstance(one, str) and re.fullmatch(r"/[a-z]+(\.json)?/?", one)
+        values = vars(importlib.import_module(module.name)).values()
+        paths |= {
+            entry.rstrip("/")
+            for entry in values
+            if isinstance(entry, str) and re.fullmatch(r"/[a-z]+(\.json)?/?", entry)
         }
-    assert {"/healthz", "/mcp", "/openapi.json"} <= named
-    assert named <= set(document()["paths"])
+    assert {"/healthz", "/mcp", "/openapi.json"} <= paths
+    assert paths <= set(document()["paths"])
     for path in document()["paths"]:
         assert service.call("OPTIONS", path.replace("{", "").replace("}", "")).status == 204, path
 
 
 @pytest.mark.parametrize("name", SURFACE)
-def test_refusals_are_those_that_the_tests_provoke(name: str) -> None:
+def test_scanned_errors_match_those_raised_in_tests(name: str) -> None:
     """The errors found by the scan are exactly those that the operation's tests provoke.
 
     For an operation that returns some errors as results, the scan may find more, since it cannot see catches.
     """
     found = {kind.code for kind in raised_by(SURFACE[name])}
-    door = EVERY_VERB | {"invalid_request"}  # a request that is no ask, before any verb
+    common_errors = EVERY_VERB | {"invalid_request"}  # raised by validation, before any operation runs
     if SURFACE[name].answer.__struct_config__.tag is not None:
-        assert REFUSALS[name] - door <= found
+        assert REFUSALS[name] - common_errors <= found
         return
-    assert found - door == REFUSALS[name] - door
+    assert found - common_errors == REFUSALS[name] - common_errors
 
 
-def test_the_door_adds_its_own_refusals() -> None:
+def test_the_http_layer_adds_its_errors() -> None:
     """The HTTP layer adds 429 where a key is needed and 415 where there is a body. Batches add no more."""
     assert RateLimited in http_errors(SURFACE["queues"])
     assert RateLimited not in http_errors(SURFACE["health"])
@@ -129,13 +129,13 @@ def test_the_door_adds_its_own_refusals() -> None:
 
 
 @pytest.mark.parametrize("name", OPERATIONS)
-def test_every_refusal_is_a_problem_document(name: str) -> None:
+def test_every_error_is_a_problem_document(name: str) -> None:
     """Each documented 4xx and 5xx response is a problem document with matching codes and an example."""
     _, _, operation = OPERATIONS[name]
     for status, response in operation["responses"].items():
         if int(status) < 400:
             continue
-        content = followed(response)["content"]["application/problem+json"]
+        content = resolve(response)["content"]["application/problem+json"]
         for code, example in content["examples"].items():
             assert (code, int(status)) in {(kind.code, kind.status) for kind in KINDS}
             assert example["value"]["status"] == int(status)
@@ -145,26 +145,26 @@ def _contents() -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield every request and response body in the document, with its location."""
     for name, (_, _, operation) in OPERATIONS.items():
         bodies = [operation["requestBody"]] if "requestBody" in operation else []
-        for body in [*bodies, *map(followed, operation["responses"].values())]:
+        for body in [*bodies, *map(resolve, operation["responses"].values())]:
             for media_type, content in body.get("content", {}).items():
                 yield f"{name} {media_type}", content
 
 
-def test_every_example_fits_its_schema() -> None:
+def test_every_example_matches_its_schema() -> None:
     """Every JSON body and required parameter has an example that matches its schema."""
     for _, _, operation in OPERATIONS.values():
         for parameter in operation["parameters"]:
             if parameter.get("required"):
                 validator(parameter["schema"]).validate(parameter["example"])
-    for place, content in _contents():
-        values = [one["value"] for one in content.get("examples", {}).values()]
+    for location, content in _contents():
+        values = [example["value"] for example in content.get("examples", {}).values()]
         values += [content["example"]] if "example" in content else []
-        assert values or "json" not in place or content["schema"] == {}, place
+        assert values or "json" not in location or content["schema"] == {}, location
         for value in values:
             validator(content["schema"]).validate(value)
 
 
-def test_every_parameter_says_what_it_is_for() -> None:
+def test_every_parameter_has_a_description() -> None:
     """Every path, query and header parameter has a description."""
     silent = {
         (name, parameter["name"])
@@ -175,70 +175,74 @@ def test_every_parameter_says_what_it_is_for() -> None:
     assert silent == set()
 
 
-def test_every_example_of_a_request_is_one() -> None:
+def test_request_examples_are_valid() -> None:
     """The request models accept their examples."""
     for name, row in ROWS.items():
         _, _, operation = OPERATIONS.get(name, ("", "", {}))
         content = operation.get("requestBody", {}).get("content", {}).get("application/json")
         if content is not None:
-            named = {one["name"]: one["example"] for one in operation["parameters"] if one["in"] == "path"}
-            models.decode(json.dumps({**content["example"], **named}).encode(), row.ask)
+            path_values = {
+                parameter["name"]: parameter["example"]
+                for parameter in operation["parameters"]
+                if parameter["in"] == "path"
+            }
+            models.decode(json.dumps({**content["example"], **path_values}).encode(), row.ask)
 
 
-def as_described(name: str, reply: Reply) -> None:
+def assert_documented(name: str, reply: Reply) -> None:
     """Check that a response's status, headers, media type and body match the document."""
-    response = followed(operation_of(name)["responses"][str(reply.status)])
+    response = resolve(operation_of(name)["responses"][str(reply.status)])
     for header, described in response["headers"].items():
-        if followed(described).get("required"):
+        if resolve(described).get("required"):
             assert header.lower() in reply.headers
     content = response.get("content", {})
     if not content:
         assert reply.body == b""
         return
-    said = content.get(reply.headers["content-type"], content.get("*/*"))
-    assert said is not None, reply.headers["content-type"]
+    media = content.get(reply.headers["content-type"], content.get("*/*"))
+    assert media is not None, reply.headers["content-type"]
     if "json" in reply.headers["content-type"]:
-        validator(said["schema"]).validate(reply.json)
+        validator(media["schema"]).validate(reply.json)
 
 
 @pytest.mark.parametrize("name", ROWS)
-def test_every_answer_is_as_described(service: Running, name: str) -> None:
+def test_every_response_matches_the_document(service: Running, name: str) -> None:
     """A real response from each operation matches the document."""
-    stage, row = Stage(service), ROWS[name]
+    data, row = OperationData(service), ROWS[name]
     worker = row.needs.startswith("the key that claimed") or issubclass(row.ask, Claim)
-    reply = ask(stage, row, stage.worker_key if worker else service.admin)
+    reply = call_operation(data, row, data.worker_key if worker else service.admin)
 
     assert reply.status == row.status
-    as_described(name, reply)
+    assert_documented(name, reply)
 
 
-def test_the_second_answers_are_as_described(service: Running) -> None:
+def test_replayed_empty_and_partial_responses_match_the_document(service: Running) -> None:
     """Replayed, empty and partial responses match the document."""
-    stage = Stage(service)
-    blob, key, task = stage.blob(), stage.object(), stage.ready()
-    spec = {"queue": stage.queue, "kind": "k", "brief": {}, "task_id": task}
-    lease = stage.leased()
+    data = OperationData(service)
+    blob, key, task = data.blob(), data.object(), data.ready()
+    spec = {"queue": data.queue, "kind": "k", "brief": {}, "task_id": task}
+    lease = data.leased()
     job = {"task_id": lease, "fencing_token": 1, "job_id": f"{lease}-job", "model": "m"}
-    service.post("/v1/jobs", job, key=stage.worker_key)
-    path, thing = f"/v1/blobs/{blob}", f"/v1/buckets/nouns/objects/{key}"
-    empty = service.queue(f"{stage.queue}-empty")
+    service.post("/v1/jobs", job, key=data.worker_key)
+    path, object_path = f"/v1/blobs/{blob}", f"/v1/buckets/nouns/objects/{key}"
+    empty = service.queue(f"{data.queue}-empty")
     replies = [
         ("enqueue", 200, service.post("/v1/tasks", spec)),
-        ("register_job", 200, service.post("/v1/jobs", job, key=stage.worker_key)),
+        ("register_job", 200, service.post("/v1/jobs", job, key=data.worker_key)),
         ("claim", 204, service.claim(empty)),
         ("get_blob", 206, service.get(path, headers={"range": "bytes=0-1"})),
         ("get_blob", 304, service.get(path, headers={"if-none-match": f'"{blob}"'})),
         ("get_blob", 416, service.get(path, headers={"range": "bytes=9999-"})),
-        ("get_object", 206, service.get(thing, headers={"range": "bytes=0-1"})),
-        ("put_object", 409, service.post(thing, b"other")),
+        ("get_object", 206, service.get(object_path, headers={"range": "bytes=0-1"})),
+        ("put_object", 409, service.post(object_path, b"other")),
     ]
 
     for name, status, reply in replies:
         assert reply.status == status, (name, reply.body)
-        as_described(name, reply)
+        assert_documented(name, reply)
 
 
-def test_it_is_served_to_everybody(service: Running) -> None:
+def test_the_document_needs_no_key(service: Running) -> None:
     """`/openapi.json` needs no key, matches the command's output, and is read-only."""
     reply = service.get("/openapi.json", key=None)
     assert reply.headers["content-type"] == "application/json"
@@ -257,7 +261,7 @@ def test_it_is_served_to_everybody(service: Running) -> None:
     assert service.get("/openapi.json?key=x", key=None).code == "unauthorized"
 
 
-def test_it_stands_behind_the_edge(tmp_path: Path) -> None:
+def test_the_document_requires_the_edge_secret(tmp_path: Path) -> None:
     """With an edge secret, the document is served only through the edge, and describes the secret."""
     with serving(tmp_path, TESSERA_EDGE_SECRET="e" * 32) as service:
         assert service.get("/openapi.json", key=None).code == "forbidden"
@@ -265,21 +269,22 @@ def test_it_stands_behind_the_edge(tmp_path: Path) -> None:
     assert "403" in document()["paths"]["/openapi.json"]["get"]["responses"]
 
 
-def test_operations_are_rows_and_the_services_own() -> None:
+def test_operations_are_the_http_rows_and_built_in_routes() -> None:
     """The document has exactly one operation per HTTP row without a flag, plus the built-in routes."""
     assert set(OPERATIONS) == {name for name, row in ROWS.items() if row.flag is None} | {
-        own.name for own in BUILTIN_ROUTES
+        own_service.name for own_service in BUILTIN_ROUTES
     }
 
 
-def test_every_status_is_told_of() -> None:
+def test_every_error_status_is_documented() -> None:
     """Every error status is in the document and the error reference. All routes list the common errors."""
     page = (Path(__file__).parents[3] / "docs" / "errors.md").read_text(encoding="utf-8")
-    told = {status for _, _, operation in OPERATIONS.values() for status in operation["responses"]}
+    statuses = {status for _, _, operation in OPERATIONS.values() for status in operation["responses"]}
     for kind in KINDS:
         assert f"| `{kind.code}` | {kind.status} |" in page
         assert (
-            str(kind.status) in told or f"{kind.status} with an `Allow`" in document()["info"]["description"]
+            str(kind.status) in statuses
+            or f"{kind.status} with an `Allow`" in document()["info"]["description"]
         )
     for _, _, operation in OPERATIONS.values():
         assert {"400", "401", "414", "431", "500"} <= operation["responses"].keys()

@@ -19,7 +19,7 @@ from schemathesis.schemas import APIOperation
 
 from tessera.core.limits import WAIT_SECONDS_MAX
 from tessera.service.openapi.document import encoded
-from tests.service.openapi.town import Town, town
+from tests.service.openapi.populated_service import PopulatedService, populated_service
 from tests.service.running import HOST
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
@@ -50,20 +50,20 @@ CHECKED = [
         "negative_data_rejection",
     )
 ]
-LEFT_OUT = {
-    # A part of a document need not be one.
+SKIPPED_CHECKS = {
+    # A byte range of a document need not match the document's schema.
     HTTPStatus.PARTIAL_CONTENT: CHECKS.get_one("response_schema_conformance"),
-    # This is a refusal, but not among those that the check knows.
+    # 414 is a rejection, but the check does not count it as one.
     HTTPStatus.REQUEST_URI_TOO_LONG: CHECKS.get_one("negative_data_rejection"),
 }
 WAITS = {"wait", "wait_seconds"}
 
 
 @pytest.fixture(scope="module")
-def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Town]:
+def populated(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PopulatedService]:
     """Share one populated service, so that routes see each other's changes."""
-    with town(tmp_path_factory.mktemp("town")) as place:
-        yield place
+    with populated_service(tmp_path_factory.mktemp("town")) as populated:
+        yield populated
 
 
 @pytest.fixture(scope="module")
@@ -75,7 +75,9 @@ def session() -> Iterator[requests.Session]:
 
 @pytest.mark.parametrize("key", EXAMPLES)
 @pytest.mark.parametrize("label", OPERATIONS)
-def test_every_answer_is_documented(place: Town, session: requests.Session, label: str, key: str) -> None:
+def test_every_response_is_documented(
+    populated: PopulatedService, session: requests.Session, label: str, key: str
+) -> None:
     """Valid and invalid requests, with an admin, worker or invalid key, get documented responses.
 
     Requests that violate a schema are rejected.
@@ -91,49 +93,51 @@ def test_every_answer_is_documented(place: Town, session: requests.Session, labe
         phases=[Phase.generate],
     )
     @given(data=st.data())
-    def ask(data: st.DataObject) -> None:
-        fits = not _can_be_wrong(label) or data.draw(st.booleans())
+    def send(data: st.DataObject) -> None:
+        fits = not _can_be_invalid(label) or data.draw(st.booleans())
         mode = GenerationMode.POSITIVE if fits else GenerationMode.NEGATIVE
         case = data.draw(OPERATIONS[label].as_strategy(generation_mode=mode))
         for container in (case.path_parameters, case.query, case.headers, case.body):
-            _tame(container)
+            _disable_waiting(container)
             if fits:
-                _aim(container, place.known, data)
-        case.headers["Authorization"] = data.draw(st.sampled_from(place.keys[key]))
-        answer = case.call(base_url=f"http://{HOST}:{place.service.port}", session=session, timeout=30)
-        left_out = LEFT_OUT.get(answer.status_code)
-        case.validate_response(answer, checks=[one for one in CHECKED if one is not left_out])
+                _use_existing_ids(container, populated.known, data)
+        case.headers["Authorization"] = data.draw(st.sampled_from(populated.keys[key]))
+        response = case.call(base_url=f"http://{HOST}:{populated.service.port}", session=session, timeout=30)
+        skipped = SKIPPED_CHECKS.get(response.status_code)
+        case.validate_response(response, checks=[check for check in CHECKED if check is not skipped])
 
-    ask()
+    send()
 
 
-def _can_be_wrong(label: str) -> bool:
+def _can_be_invalid(label: str) -> bool:
     """Return True if any input can violate the schema. Raw bytes and unconstrained strings cannot."""
     raw = OPERATIONS[label].definition.raw
     bodies = raw.get("requestBody", {}).get("content", {}).values()
-    return any(one["schema"] != ANY for one in raw["parameters"]) or any(one["schema"] for one in bodies)
+    return any(parameter["schema"] != ANY for parameter in raw["parameters"]) or any(
+        item["schema"] for item in bodies
+    )
 
 
-def _tame(value: Any) -> None:
+def _disable_waiting(value: Any) -> None:
     """Turn off long polling and streaming, which would hang. Streams are covered by test_streams.py."""
     if not hasattr(value, "items"):
         return
-    for name, one in list(value.items()):
-        if name in WAITS and isinstance(one, int | float) and 0 <= one <= WAIT_SECONDS_MAX:
+    for name, item in list(value.items()):
+        if name in WAITS and isinstance(item, int | float) and 0 <= item <= WAIT_SECONDS_MAX:
             value[name] = 0
-        elif name == "follow" and str(one).lower() in ("true", "1"):
+        elif name == "follow" and str(item).lower() in ("true", "1"):
             value[name] = "false"
 
 
-def _aim(value: Any, known: dict[str, list[Any]], data: st.DataObject) -> None:
+def _use_existing_ids(value: Any, known: dict[str, list[Any]], data: st.DataObject) -> None:
     """Replace some generated values with ids that exist in the store."""
     if isinstance(value, list):
-        for one in value[:2]:
-            _aim(one, known, data)
+        for item in value[:2]:
+            _use_existing_ids(item, known, data)
     if not hasattr(value, "items"):
         return
-    for name, one in list(value.items()):
+    for name, item in list(value.items()):
         if name in known and data.draw(st.booleans()):
             value[name] = data.draw(st.sampled_from(known[name]))
         else:
-            _aim(one, known, data)
+            _use_existing_ids(item, known, data)

@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from tests.service.pages.browsing import Visitor
+from tests.service.pages.ui_client import UiClient
 from tests.service.running import Running
 
 _numbers = count(1)
@@ -20,16 +20,16 @@ def queue(service: Running) -> str:
 
 
 @pytest.fixture
-def visit(service: Running) -> Iterator[Callable[..., Visitor]]:
+def ui_client(service: Running) -> Iterator[Callable[..., UiClient]]:
     """Create web UI clients, signed in if a key is given."""
-    visitors: list[Visitor] = []
+    visitors: list[UiClient] = []
 
-    def visit(key: str | None = None, area: str = "/work") -> Visitor:
-        visitors.append(Visitor(service))
+    def ui_client(key: str | None = None, area: str = "/work") -> UiClient:
+        visitors.append(UiClient(service))
         if key is not None:
             visitors[-1].sign_in(key, area)
         return visitors[-1]
 
-    yield visit
-    for visitor in visitors:
-        visitor.close()
+    yield ui_client
+    for ui in visitors:
+        ui.close()

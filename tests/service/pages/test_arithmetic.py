@@ -16,9 +16,9 @@ from tessera.triage.queue_stats import RecentThroughput
 from tessera.triage.rows import DoneInMinute
 
 
-def relative(serial: int, place: int, parent: int | None = None) -> Relative:
+def relative(serial: int, number: int, parent: int | None = None) -> Relative:
     """Build a related task."""
-    return Relative(serial, f"t-{serial}", "q", "k", 0, parent, place)
+    return Relative(serial, f"t-{serial}", "q", "k", 0, parent, number)
 
 
 def event(type: str, token: int | None, at: str, worker: str = "w") -> Event:
@@ -26,24 +26,26 @@ def event(type: str, token: int | None, at: str, worker: str = "w") -> Event:
     return Event(1, at, type, "q", "t", worker, token, "k", NULL)
 
 
-def lately(minute: int, *done: tuple[str, int, int], since: int | None = None) -> RecentThroughput:
+def throughput(minute: int, *done: tuple[str, int, int], since: int | None = None) -> RecentThroughput:
     """Build the throughput data read at the end of a minute."""
     begin = None if since is None else since * MINUTE_US
-    return RecentThroughput([DoneInMinute(*one) for one in done], minute, begin, (minute + 1) * MINUTE_US - 1)
+    return RecentThroughput(
+        [DoneInMinute(*entry) for entry in done], minute, begin, (minute + 1) * MINUTE_US - 1
+    )
 
 
-def test_counts_what_each_minute_did() -> None:
+def test_throughput_is_counted_per_minute() -> None:
     """Counts for one minute are summed and kept for an hour. Partial data reports its start time."""
     activity = Activity()
-    activity.add(lately(100, ("q", 98, 3), ("q", 100, 7), ("z", 100, 12), ("b", 41, 9), since=90))
-    activity.add(lately(101, ("q", 100, 1), ("q", 101, 1), ("a", 101, 12)))
+    activity.add(throughput(100, ("q", 98, 3), ("q", 100, 7), ("z", 100, 12), ("b", 41, 9), since=90))
+    activity.add(throughput(101, ("q", 100, 1), ("q", 101, 1), ("a", 101, 12)))
 
     assert activity.minutes("q") == [0] * (SAMPLES_MAX - 4) + [3, 0, 8, 1]
     assert activity.minutes("b") == activity.minutes("unknown") == [0] * SAMPLES_MAX
     assert activity.busiest(9) == ["a", "q", "z"]
     assert activity.busiest(1) == ["a"]
     assert activity.since == 90 * MINUTE_US
-    activity.add(lately(100 + 3 * SAMPLES_MAX))
+    activity.add(throughput(100 + 3 * SAMPLES_MAX))
     assert (activity.busiest(9), activity.since) == ([], None)
 
 
@@ -57,7 +59,7 @@ def test_bars_fill_the_chart() -> None:
     assert bars([]) == bars([0, 0]) == ""
 
 
-def test_a_family_stands_in_columns() -> None:
+def test_related_tasks_are_laid_out_in_columns() -> None:
     """Predecessors are on the left and successors on the right. Nodes fit without overlap; edges are
     drawn.
     """
@@ -69,20 +71,20 @@ def test_a_family_stands_in_columns() -> None:
     at = {node.relative.serial: node for node in drawn.nodes}
 
     assert at[3].x == at[2].x < at[1].x < at[10].x == at[30].x < at[20].x
-    for one in drawn.nodes:
-        assert one.x >= 0
-        assert 0 <= one.y <= drawn.height - NODE_HEIGHT
-        beside = [node.y for node in drawn.nodes if node is not one and node.x == one.x]
-        assert all(abs(one.y - y) >= NODE_HEIGHT for y in beside)
+    for item in drawn.nodes:
+        assert item.x >= 0
+        assert 0 <= item.y <= drawn.height - NODE_HEIGHT
+        connection = [node.y for node in drawn.nodes if node is not item and node.x == item.x]
+        assert all(abs(item.y - y) >= NODE_HEIGHT for y in connection)
     assert [line.depends for line in drawn.lines].count(False) == 7
     assert [line.depends for line in drawn.lines].count(True) == 3
 
 
-def test_leases_as_a_log_tells_them() -> None:
+def test_leases_are_derived_from_events() -> None:
     """Each claim starts a lease, which the first ending event with its token ends. Other events are
     ignored.
     """
-    told = leases_of(
+    leases = leases_of(
         [
             event("enqueued", None, "0"),
             event("claimed", 1, "1"),
@@ -96,10 +98,10 @@ def test_leases_as_a_log_tells_them() -> None:
         ]
     )
 
-    assert told == [LeaseRecord(1, "w", "k", "1", 1, "4", "lease_lapsed"), LeaseRecord(2, "x", "k", "7")]
+    assert leases == [LeaseRecord(1, "w", "k", "1", 1, "4", "lease_lapsed"), LeaseRecord(2, "x", "k", "7")]
 
 
-def test_text_stays_in_its_place() -> None:
+def test_text_is_formatted_for_display() -> None:
     """Control characters are replaced, long text is truncated, JSON is indented and durations have two
     units.
     """

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 import tessera
-from tests.service.pages.browsing import Page, Visitor
+from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import Running, serving
 
-Visit = Callable[..., Visitor]
+UiClientFactory = Callable[..., UiClient]
 QUEUES = 200
 BYTES_MAX = 50 << 10
 
@@ -23,29 +23,29 @@ def cells(page: str, queue: str) -> list[str]:
     return re.findall(r"<td>(.*?)</td>", row[1], re.DOTALL)
 
 
-def test_agrees_with_the_counts(own: Running) -> None:
+def test_the_board_matches_the_counts(own_service: Running) -> None:
     """Without a key, the board shows each queue's counts, oldest ready task and expired leases."""
-    queue = own.queue("q", max_attempts=1)
+    queue = own_service.queue("q", max_attempts=1)
     for _ in range(9):
-        own.enqueue(queue)
+        own_service.enqueue(queue)
     for number in range(3):
-        lease = own.claim(queue).json
+        lease = own_service.claim(queue).json
         body = {"task_id": lease["task_id"], "fencing_token": 1, "ok": number > 0, "error": None}
         body |= {} if number else {"error": "no"}
-        own.post("/v1/tasks/submit", body, headers={"idempotency-key": f"k{number}"})
-    own.claim(queue)
-    own.post("/v1/tasks/cancel", {"task_id": own.enqueue(queue), "reason": "r"})
-    visitor = Visitor(own)
-    said = cells(visitor.http.get("/board").text, queue)
-    visitor.close()
-    counts = own.get("/v1/counts").json["queues"][queue]
+        own_service.post("/v1/tasks/submit", body, headers={"idempotency-key": f"k{number}"})
+    own_service.claim(queue)
+    own_service.post("/v1/tasks/cancel", {"task_id": own_service.enqueue(queue), "reason": "r"})
+    ui = UiClient(own_service)
+    row = cells(ui.http.get("/board").text, queue)
+    ui.close()
+    counts = own_service.get("/v1/counts").json["queues"][queue]
 
-    assert [re.sub(r"\D", "", cell) for cell in said[:6]] == [str(number) for number in counts.values()]
+    assert [re.sub(r"\D", "", cell) for cell in row[:6]] == [str(number) for number in counts.values()]
     assert list(counts.values()) == [5, 1, 0, 2, 1, 1]
-    assert re.fullmatch(r"\d s", said[6])
+    assert re.fullmatch(r"\d s", row[6])
 
 
-def test_charts_the_last_hour(tmp_path: Path) -> None:
+def test_charts_cover_the_last_hour(tmp_path: Path) -> None:
     """Charts cover all tasks completed in the last hour, including by other processes. Idle queues have none.
 
     Requeued and dismissed tasks are not counted as dead.
@@ -68,66 +68,66 @@ def test_charts_the_last_hour(tmp_path: Path) -> None:
         store.cancel_tasks([task.task_id for task in store.find_tasks(state="ready").tasks], "no")
         store.requeue(dead[2])
         with serving(tmp_path) as service:
-            visitor = Visitor(service)
-            page = visitor.http.get("/board?still=1").text
+            ui = UiClient(service)
+            page = ui.http.get("/board?still=1").text
             work(store, True)
-            later = Page(visitor.http.get("/board").text)
-            visitor.close()
+            later = Page(ui.http.get("/board").text)
+            ui.close()
 
-    said = [re.sub(r"<.*?>", "", cell) for cell in cells(page, "busy")]
-    assert (said[3:6], said[7]) == (["4", "✕ 1", "1"], "4")
+    row = [re.sub(r"<.*?>", "", cell) for cell in cells(page, "busy")]
+    assert (row[3:6], row[7]) == (["4", "✕ 1", "1"], "4")
     charts = [given["aria-label"] for given in later.named("svg") if "aria-label" in given]
-    assert [re.sub(r"peak of \d", "peak of n", one or "") for one in charts] == [
+    assert [re.sub(r"peak of \d", "peak of n", chart or "") for chart in charts] == [
         "busy: 5 done in the last hour, peak of n per minute"
     ]
     assert [given for given in later.named("path") if given.get("class") == "bars" and given.get("d")]
 
 
-def test_two_hundred_queues_are_small(own: Running) -> None:
+def test_a_board_with_200_queues_is_small(own_service: Running) -> None:
     """With 200 busy queues, the gzipped board is under 50 KiB and has the same content as the plain one."""
     for number in range(QUEUES):
-        own.queue(f"a-queue-with-a-longer-name-{number}")
-        own.enqueue(f"a-queue-with-a-longer-name-{number}")
-    visitor = Visitor(own)
-    with visitor.http.stream("GET", "/board", headers={"accept-encoding": "gzip"}) as answer:
-        packed = b"".join(answer.iter_raw())
-    plain = visitor.http.get("/board", headers={"accept-encoding": "identity"})
-    visitor.close()
+        own_service.queue(f"a-queue-with-a-longer-name-{number}")
+        own_service.enqueue(f"a-queue-with-a-longer-name-{number}")
+    ui = UiClient(own_service)
+    with ui.http.stream("GET", "/board", headers={"accept-encoding": "gzip"}) as response:
+        packed = b"".join(response.iter_raw())
+    plain = ui.http.get("/board", headers={"accept-encoding": "identity"})
+    ui.close()
 
-    assert answer.headers["content-encoding"] == "gzip"
+    assert response.headers["content-encoding"] == "gzip"
     assert "content-encoding" not in plain.headers
     assert len(packed) < BYTES_MAX
     assert gzip.decompress(packed).count(b'<th scope="row">') == QUEUES == plain.text.count('scope="row"')
 
 
-def test_refreshes_by_itself(visit: Visit) -> None:
+def test_the_board_refreshes_automatically(ui_client: UiClientFactory) -> None:
     """The board refreshes by script, or else by meta refresh. `?still` turns off both."""
-    live, still = visit().http.get("/board").text, visit().http.get("/board?still=1").text
+    live, still = ui_client().http.get("/board").text, ui_client().http.get("/board?still=1").text
 
     assert '<noscript><meta http-equiv="refresh" content="15"></noscript>' in live
     assert Page(live).named("script") != []
     assert "http-equiv" not in still
     assert Page(still).named("script") == []
-    assert visit().http.get("/board?sort=1").status_code == 400
+    assert ui_client().http.get("/board?sort=1").status_code == 400
 
 
-def test_many_look_at_one_rendering(service: Running, visit: Visit) -> None:
+def test_concurrent_requests_share_one_rendering(service: Running, ui_client: UiClientFactory) -> None:
     """Requests within one second share one rendering."""
-    visitor = visit()
-    texts = [visitor.http.get("/board").text for _ in range(20)]
+    ui = ui_client()
+    texts = [ui.http.get("/board").text for _ in range(20)]
 
     assert len(set(texts)) <= 3
 
 
-def test_shows_no_content(own: Running) -> None:
+def test_the_board_reveals_no_task_content(own_service: Running) -> None:
     """The board reveals no briefs, workers, task ids or keys."""
-    own.queue("q")
-    task_id = own.enqueue("q", brief={"word": "xyzzy"}, kind="a-kind")
-    own.claim("q", worker="a-worker")
-    visitor = Visitor(own)
-    text = visitor.http.get("/board").text
-    visitor.close()
+    own_service.queue("q")
+    task_id = own_service.enqueue("q", brief={"word": "xyzzy"}, kind="a-kind")
+    own_service.claim("q", worker="a-worker")
+    ui = UiClient(own_service)
+    text = ui.http.get("/board").text
+    ui.close()
 
-    keys = [key["key_id"] for key in own.get("/v1/admin/keys").json["keys"]]
+    keys = [key["key_id"] for key in own_service.get("/v1/admin/keys").json["keys"]]
     assert [word for word in (task_id, "xyzzy", "a-kind", "a-worker", *keys) if word in text] == []
-    assert json.dumps(own.admin) not in text
+    assert json.dumps(own_service.admin) not in text

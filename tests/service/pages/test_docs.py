@@ -12,10 +12,10 @@ import pytest
 
 from tessera.service.openapi.document import document
 from tessera.service.pages.api_docs import curl
-from tests.service.pages.browsing import Visitor
+from tests.service.pages.ui_client import UiClient
 from tests.service.running import HOST, Running
 
-Visit = Callable[..., Visitor]
+UiClientFactory = Callable[..., UiClient]
 OPERATIONS = {
     operation["operationId"]: (path, method, operation)
     for path, methods in document()["paths"].items()
@@ -65,7 +65,7 @@ def test_every_model_is_shown(service: Running, parts: dict[str, str]) -> None:
     assert {"Lease", "Child", "Problem", "Outcome"} <= linked
 
 
-def test_the_list_leads_to_all_of_it(service: Running, parts: dict[str, str]) -> None:
+def test_the_contents_link_to_every_operation(service: Running, parts: dict[str, str]) -> None:
     """The table of contents links to every operation."""
     text = service.get("/docs", key=None).body.decode()
     (contents,) = re.findall(r'<nav aria-label="Operations".*?</nav>', text, re.DOTALL)
@@ -74,21 +74,21 @@ def test_the_list_leads_to_all_of_it(service: Running, parts: dict[str, str]) ->
 
 
 @pytest.mark.parametrize("path", ["/docs", "/docs/models"])
-def test_it_is_small_on_the_way(visit: Visit, path: str) -> None:
+def test_the_gzipped_page_is_small(ui_client: UiClientFactory, path: str) -> None:
     """The gzipped page is under 50 KiB and has a `Vary` header."""
-    with visit().http.stream("GET", path, headers={"accept-encoding": "gzip"}) as answer:
-        packed = b"".join(answer.iter_raw())
-    assert answer.headers["content-encoding"] == "gzip"
-    assert answer.headers["vary"] == "accept-encoding"
+    with ui_client().http.stream("GET", path, headers={"accept-encoding": "gzip"}) as response:
+        packed = b"".join(response.iter_raw())
+    assert response.headers["content-encoding"] == "gzip"
+    assert response.headers["vary"] == "accept-encoding"
     assert len(packed) < 50 << 10
 
 
-def test_unknown_fields_are_refused(service: Running) -> None:
+def test_unknown_query_parameters_are_rejected(service: Running) -> None:
     """Unknown query parameters are rejected."""
     assert service.get("/docs?x=1", key=None).status == 400
 
 
-def test_the_shell_lines_run(service: Running) -> None:
+def test_curl_examples_are_valid(service: Running) -> None:
     """Every curl example is a well-formed, authenticated request to a real route."""
     service.queue("review")
     lines = [
@@ -99,10 +99,10 @@ def test_the_shell_lines_run(service: Running) -> None:
     ran = subprocess.run(
         ["bash", "-euc", script], env=env, capture_output=True, text=True, timeout=60, check=True
     )
-    said = dict(line.split() for line in ran.stdout.splitlines())
+    statuses = dict(line.split() for line in ran.stdout.splitlines())
 
-    assert said.keys() == OPERATIONS.keys()
+    assert statuses.keys() == OPERATIONS.keys()
     understood = {"200", "201", "204", "404", "409"}
-    assert {name: status for name, status in said.items() if status not in understood} == {}
-    for name, status in said.items():
+    assert {name: status for name, status in statuses.items() if status not in understood} == {}
+    for name, status in statuses.items():
         assert status in OPERATIONS[name][2]["responses"], name

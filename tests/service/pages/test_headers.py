@@ -7,10 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.service.pages.browsing import Page, Visitor, parked
+from tests.service.pages.ui_client import Page, UiClient, parked
 from tests.service.running import Running
 
-Visit = Callable[..., Visitor]
+UiClientFactory = Callable[..., UiClient]
 PAGES = (
     "/board",
     "/docs",
@@ -27,25 +27,29 @@ PAGES = (
 
 @pytest.mark.parametrize("signed_in", [True, False])
 @pytest.mark.parametrize("path", PAGES)
-def test_pages_are_guarded(service: Running, visit: Visit, path: str, signed_in: bool) -> None:
+def test_pages_have_security_headers(
+    service: Running, ui_client: UiClientFactory, path: str, signed_in: bool
+) -> None:
     """Every page, including errors, forbids external content, framing, sniffing, referrers and caching."""
-    answer = visit(service.admin if signed_in else None).http.get(path)
-    policy = dict(part.split(" ", 1) for part in answer.headers["content-security-policy"].split("; "))
+    response = ui_client(service.admin if signed_in else None).http.get(path)
+    policy = dict(part.split(" ", 1) for part in response.headers["content-security-policy"].split("; "))
 
     assert policy.pop("default-src") == policy.pop("frame-ancestors") == policy.pop("base-uri") == "'none'"
     assert set(policy.values()) == {"'self'"}
     assert ("script-src" in policy) == (path == "/board" or (signed_in and not path.startswith("/docs")))
-    assert answer.headers["x-content-type-options"] == "nosniff"
-    assert answer.headers["referrer-policy"] == "no-referrer"
-    assert answer.headers["cache-control"] == "no-store"
-    assert answer.headers["content-type"] == "text/html; charset=utf-8"
+    assert response.headers["x-content-type-options"] == "nosniff"
+    assert response.headers["referrer-policy"] == "no-referrer"
+    assert response.headers["cache-control"] == "no-store"
+    assert response.headers["content-type"] == "text/html; charset=utf-8"
 
 
 @pytest.mark.parametrize("path", PAGES)
-def test_pages_hold_no_code_of_their_own(service: Running, visit: Visit, path: str) -> None:
+def test_pages_have_no_inline_or_external_code(
+    service: Running, ui_client: UiClientFactory, path: str
+) -> None:
     """No page has inline scripts, styles or event handlers, or loads anything from another origin."""
-    answer = visit(service.admin).http.get(path)
-    page = Page(answer.text)
+    response = ui_client(service.admin).http.get(path)
+    page = Page(response.text)
 
     assert all(given.get("src") for given in page.named("script"))
     assert page.named("style") == []
@@ -56,10 +60,10 @@ def test_pages_hold_no_code_of_their_own(service: Running, visit: Visit, path: s
     loaded += [given.get("href") or "" for given in page.named("link")]
     for address in loaded:
         assert address.startswith("/pages/")
-        assert visit().http.get(address).status_code == 200
+        assert ui_client().http.get(address).status_code == 200
 
 
-def test_a_brief_full_of_html_is_text(service: Running, queue: str, visit: Visit) -> None:
+def test_html_in_a_brief_is_escaped(service: Running, queue: str, ui_client: UiClientFactory) -> None:
     """Text from workers is shown verbatim and never adds an element to a page."""
     evil = "</pre></textarea><script>alert(1)</script><img src=x onerror=alert(1)>\"'><a href=javascript:1>"
     schema = {"type": "object", "properties": {evil: {"enum": [evil], "title": evil, "description": evil}}}
@@ -71,7 +75,7 @@ def test_a_brief_full_of_html_is_text(service: Running, queue: str, visit: Visit
         {"task_id": other, "fencing_token": lease["fencing_token"], "ok": False, "error": evil},
         headers={"idempotency-key": f"{other}-1"},
     )
-    visitor = visit(service.admin)
+    ui = ui_client(service.admin)
     paths = (
         "/work",
         f"/work/tasks/{task_id}",
@@ -82,49 +86,49 @@ def test_a_brief_full_of_html_is_text(service: Running, queue: str, visit: Visit
         "/work?resumed=%3Cscript%3E",
     )
     for path in paths:
-        page = visitor.get(path)
+        page = ui.get(path)
         assert page.named("img") == []
         assert [
             given for given in page.named("script") if not (given["src"] or "").startswith("/pages/")
         ] == []
         links = [given.get("href") or "" for given in page.named("a")]
         assert [link for link in links if not re.match(r"/|#|\?", link)] == []
-    assert evil in visitor.get(f"/work/tasks/{task_id}").text
-    assert evil in visitor.get(f"/admin/tasks/{other}").text
+    assert evil in ui.get(f"/work/tasks/{task_id}").text
+    assert evil in ui.get(f"/admin/tasks/{other}").text
 
 
-def test_the_bare_address_leads_to_the_board(visit: Visit) -> None:
+def test_the_root_url_redirects_to_the_board(ui_client: UiClientFactory) -> None:
     """The root URL redirects to the board, which needs no key."""
-    answer = visit().http.get("/", follow_redirects=False)
-    assert (answer.status_code, answer.headers["location"]) == (303, "/board")
+    response = ui_client().http.get("/", follow_redirects=False)
+    assert (response.status_code, response.headers["location"]) == (303, "/board")
 
 
 @pytest.mark.parametrize("path", ["/work/tasks/a/b", "/admin/nothing", "/board/", "/docs/a"])
-def test_a_wrong_address_is_told_on_a_page(visit: Visit, path: str) -> None:
+def test_an_unknown_ui_path_gets_an_html_404(ui_client: UiClientFactory, path: str) -> None:
     """An unknown path under a UI area gets an HTML 404 with a link back. Other paths get JSON."""
-    answer = visit().http.get(path)
-    assert (answer.status_code, answer.headers["content-type"]) == (404, "text/html; charset=utf-8")
-    assert "this page does not exist" in answer.text
-    assert f'href="/{path.split("/")[1]}"' in answer.text
-    assert visit().http.get("/nothing/else").headers["content-type"] == "application/problem+json"
+    response = ui_client().http.get(path)
+    assert (response.status_code, response.headers["content-type"]) == (404, "text/html; charset=utf-8")
+    assert "this page does not exist" in response.text
+    assert f'href="/{path.split("/")[1]}"' in response.text
+    assert ui_client().http.get("/nothing/else").headers["content-type"] == "application/problem+json"
 
 
-def test_other_methods_are_refused(visit: Visit) -> None:
+def test_unsupported_methods_are_rejected(ui_client: UiClientFactory) -> None:
     """An unsupported method gives 405 with `Allow`. OPTIONS lists the methods, and HEAD has no body."""
-    visitor = visit()
+    ui = ui_client()
     for path, allow in (("/board", "GET, HEAD, OPTIONS"), ("/work/sign-in", "POST, OPTIONS")):
-        answer = visitor.http.request("DELETE", path)
-        assert (answer.status_code, answer.headers["allow"]) == (405, allow)
-        assert visitor.http.options(path).headers["allow"] == allow
-    assert visitor.http.post("/board").status_code == 405
-    assert visitor.http.get("/work/sign-in").status_code == 405
-    assert visitor.http.head("/board").content == b""
+        response = ui.http.request("DELETE", path)
+        assert (response.status_code, response.headers["allow"]) == (405, allow)
+        assert ui.http.options(path).headers["allow"] == allow
+    assert ui.http.post("/board").status_code == 405
+    assert ui.http.get("/work/sign-in").status_code == 405
+    assert ui.http.head("/board").content == b""
 
 
-def test_a_key_in_an_address_is_refused(service: Running, visit: Visit) -> None:
+def test_a_key_in_the_url_is_rejected(service: Running, ui_client: UiClientFactory) -> None:
     """An API key in the query string gives 401 and is not echoed."""
     for path in ("/board", "/work", "/admin/tasks"):
-        answer = visit(service.admin).http.get(f"{path}?queue={service.admin}")
-        assert answer.status_code == 401
-        assert service.admin not in answer.text
+        response = ui_client(service.admin).http.get(f"{path}?queue={service.admin}")
+        assert response.status_code == 401
+        assert service.admin not in response.text
     assert service.admin[:24] not in service.log.read_text()

@@ -37,7 +37,7 @@ def filled(fields: list[Field], *values: Any) -> Any:
      ({"type": "array", "items": {"type": "string"}}, "json"), ({"type": "object"}, "json"), (True, "json"),
      ({"type": ["string", "null"]}, "json"), ({"anyOf": [{"type": "string"}]}, "json"), ({}, "json")],
 )  # fmt: skip
-def test_each_property_has_its_field(schema: Any, widget: str) -> None:
+def test_each_property_gets_a_field(schema: Any, widget: str) -> None:
     """Simple properties get a matching widget. Others get a JSON field."""
     (field,) = form(p=schema)
 
@@ -50,7 +50,7 @@ def test_each_property_has_its_field(schema: Any, widget: str) -> None:
      {"anyOf": [{"type": "object"}], "properties": {"a": {}}}, {"properties": {"a": {}}, "required": ["b"]},
      {"properties": {str(number): {} for number in range(41)}}, {"properties": [1]}],
 )  # fmt: skip
-def test_some_schemas_make_no_form(schema: Any) -> None:
+def test_complex_schemas_fall_back_to_json(schema: Any) -> None:
     """Combined schemas, open-ended or oversized objects, and arrays fall back to JSON."""
     assert fields_of(json.dumps(schema)) is None
 
@@ -64,7 +64,7 @@ def test_some_schemas_make_no_form(schema: Any) -> None:
         ({"type": "string"}, "a\r\nb", "a\nb"),
     ],
 )
-def test_one_simple_value_is_a_form(schema: Any, given: str, value: Any) -> None:
+def test_a_scalar_schema_produces_one_field(schema: Any, given: str, value: Any) -> None:
     """A schema for one simple value produces one field, whose value is the input."""
     fields = fields_of(json.dumps(schema))
     assert fields is not None
@@ -72,7 +72,7 @@ def test_one_simple_value_is_a_form(schema: Any, given: str, value: Any) -> None
     assert filled(fields, given) == value
 
 
-def test_what_is_filled_in_is_the_input() -> None:
+def test_field_values_become_the_input() -> None:
     """Each field produces a value of its type under its property name. Empty fields are omitted."""
     fields = form(
         a={"type": "string"},
@@ -103,7 +103,7 @@ def test_what_is_filled_in_is_the_input() -> None:
      ({"enum": ["a"]}, "a"), ({"type": "array", "items": {"enum": ["a"]}}, '"b"'), ({}, "{"),
      ({}, '1,"more":2'), ({}, "[" * 5_000)],
 )  # fmt: skip
-def test_what_is_no_such_value_is_refused(schema: Any, given: str) -> None:
+def test_an_invalid_value_is_rejected(schema: Any, given: str) -> None:
     """An invalid value is rejected with the field's label."""
     fields = form(p={**schema, "title": "The label"})
 
@@ -111,7 +111,7 @@ def test_what_is_no_such_value_is_refused(schema: Any, given: str) -> None:
         filled(fields, given)
 
 
-def test_what_is_needed() -> None:
+def test_required_fields_cannot_be_empty() -> None:
     """A required field may not be empty, except for text and lists, which become empty values."""
     texts = {
         "s": {"type": "string"},
@@ -130,9 +130,9 @@ def test_what_is_needed() -> None:
         input_of(needs, {})
 
 
-def test_a_field_tells_what_its_property_says() -> None:
+def test_a_field_uses_its_propertys_metadata() -> None:
     """A field takes its property's title, description, default and bounds, ignoring wrongly typed ones."""
-    (told,) = form(
+    (field,) = form(
         p={
             "type": "integer",
             "title": "T",
@@ -144,5 +144,5 @@ def test_a_field_tells_what_its_property_says() -> None:
     )
     (strange,) = form(p={"type": "string", "title": 5, "description": [], "maxLength": 10, "default": "d"})
 
-    assert (told.label, told.help, told.initial, told.low, told.high) == ("T", "D", "3", "1", "9")
+    assert (field.label, field.help, field.initial, field.low, field.high) == ("T", "D", "3", "1", "9")
     assert (strange.label, strange.help, strange.initial, strange.longest) == ("p", "", "d", "10")

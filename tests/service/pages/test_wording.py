@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 from tessera.service.pages.templates_rendering import plural
-from tests.service.pages.browsing import Page, parked
-from tests.service.pages.test_admin import Visit, fail
+from tests.service.pages.test_admin import UiClientFactory, fail
+from tests.service.pages.ui_client import Page, parked
 from tests.service.running import Running
 
 
@@ -20,14 +20,14 @@ def test_plurals() -> None:
     assert [plural(count, "task") for count in (0, 1, 2_000)] == ["0 tasks", "1 task", "2,000 tasks"]
 
 
-def test_the_badge_is_the_sum_of_the_sections(service: Running, visit: Visit) -> None:
+def test_the_badge_is_the_sum_of_the_sections(service: Running, ui_client: UiClientFactory) -> None:
     """Three dead tasks with one cause and one question make four, in the badge and in the title."""
     queue = service.queue("badge", max_attempts=1)
     for _ in range(3):
         fail(service, queue, "boom")
     parked(service, queue)
 
-    html = visit(service.key(queues=[queue], scopes=["admin"]), "/admin").http.get("/admin").text
+    html = ui_client(service.key(queues=[queue], scopes=["admin"]), "/admin").http.get("/admin").text
 
     assert re.findall(r'class="count">(\d+)', html) == ["3", "1"]
     assert '<span>Overview</span> <b class="badge">4</b>' in html
@@ -35,13 +35,13 @@ def test_the_badge_is_the_sum_of_the_sections(service: Running, visit: Visit) ->
     assert re.search(r"\b1 queue<", html)
 
 
-def test_dead_tasks_are_called_dead(service: Running, visit: Visit) -> None:
+def test_dead_tasks_are_called_dead(service: Running, ui_client: UiClientFactory) -> None:
     """The state is `dead` everywhere and is explained as "failed for good". Only attempts are `failed`."""
     queue = service.queue("terms", max_attempts=1)
     task_id = fail(service, queue, "boom")
-    visitor = visit(service.key(queues=[queue], scopes=["admin"]), "/admin")
+    ui = ui_client(service.key(queues=[queue], scopes=["admin"]), "/admin")
 
-    overview, task = (text_of(visitor.get(path)) for path in ("/admin", f"/admin/tasks/{task_id}"))
+    overview, task = (text_of(ui.get(path)) for path in ("/admin", f"/admin/tasks/{task_id}"))
 
     assert "Dead tasks 1" in overview
     assert "failed for good" in overview
@@ -50,11 +50,11 @@ def test_dead_tasks_are_called_dead(service: Running, visit: Visit) -> None:
     assert "1 (1 failed)" in task
 
 
-def test_a_new_task_has_no_empty_sections(service: Running, visit: Visit, queue: str) -> None:
+def test_a_new_task_has_no_empty_sections(service: Running, ui_client: UiClientFactory, queue: str) -> None:
     """Sections without content are omitted. An admin still sees the form for notes."""
     path = f"/admin/tasks/{service.enqueue(queue)}"
-    reader = visit(service.key(queues=[queue]), "/admin")
-    admin = visit(service.key(queues=[queue], scopes=["admin"]), "/admin")
+    reader = ui_client(service.key(queues=[queue]), "/admin")
+    admin = ui_client(service.key(queues=[queue], scopes=["admin"]), "/admin")
 
     assert re.findall(r"<h2>(.*?)</h2>", reader.http.get(path).text) == ["Brief"]
     assert re.findall(r"<h2>(.*?)</h2>", admin.http.get(path).text) == ["Notes", "Brief"]
@@ -66,31 +66,31 @@ def test_a_new_task_has_no_empty_sections(service: Running, visit: Visit, queue:
     assert "Pause updates" in text
 
 
-def test_a_running_task_shows_a_duration(service: Running, visit: Visit, queue: str) -> None:
+def test_a_running_task_shows_a_duration(service: Running, ui_client: UiClientFactory, queue: str) -> None:
     """A lease has been held "for 3 s", not "since just now"."""
     task_id = service.enqueue(queue)
     service.claim(queue)
-    visitor = visit(service.key(queues=[queue], scopes=["admin"]), "/admin")
+    ui = ui_client(service.key(queues=[queue], scopes=["admin"]), "/admin")
 
     for path in ("/admin/workers", f"/admin/tasks/{task_id}"):
-        text = text_of(visitor.get(path))
+        text = text_of(ui.get(path))
         assert re.search(r"for \d+ s", text)
         assert "since" not in text
 
 
-def test_a_mistyped_queue_gets_a_suggestion(service: Running, visit: Visit) -> None:
+def test_a_mistyped_queue_gets_a_suggestion(service: Running, ui_client: UiClientFactory) -> None:
     """The task list and the queue pages suggest a similar name, as the CLI does."""
     service.queue("invoices")
-    visitor = visit(service.key(scopes=["admin"]), "/admin")
+    ui = ui_client(service.key(scopes=["admin"]), "/admin")
 
     for path in ("/admin/tasks?queue=invoics", "/admin/queues/invoics", "/admin/queues/invoics/limits"):
-        assert "did you mean invoices?" in visitor.get(path, 404).text
-    assert "did you mean" not in visitor.get("/admin/tasks?queue=zzzzzzzz", 404).text
+        assert "did you mean invoices?" in ui.get(path, 404).text
+    assert "did you mean" not in ui.get("/admin/tasks?queue=zzzzzzzz", 404).text
 
 
-def test_inaccessible_queues_are_not_suggested(service: Running, visit: Visit) -> None:
+def test_inaccessible_queues_are_not_suggested(service: Running, ui_client: UiClientFactory) -> None:
     """A suggestion does not reveal a queue that the key cannot access."""
     service.queue("payrolls")
-    visitor = visit(service.key(queues=["payroll"]), "/admin")
+    ui = ui_client(service.key(queues=["payroll"]), "/admin")
 
-    assert "payrolls" not in visitor.get("/admin/tasks?queue=payroll", 404).text
+    assert "payrolls" not in ui.get("/admin/tasks?queue=payroll", 404).text

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from conformance.receipts import receipt as receipt_of
-from tests.service.pages.browsing import Page, Visitor, parked
+from tests.service.pages.ui_client import Page, UiClient, parked
 from tests.service.running import Running
 
-Visit = Callable[..., Visitor]
+UiClientFactory = Callable[..., UiClient]
 SCHEMA = {
     "type": "object",
     "properties": {
@@ -41,61 +41,63 @@ def answer(service: Running, task_id: str) -> Any:
     return lease["inputs"][-1]["input"]
 
 
-def test_shows_why_it_waits(service: Running, queue: str, visit: Visit) -> None:
+def test_a_parked_task_shows_its_reason(service: Running, queue: str, ui_client: UiClientFactory) -> None:
     """The pages show the reason, brief, time left, parking key's name and earlier answers, but not the
     key.
     """
     key = service.key(name="the <painter>")
     task_id = parked(service, queue, "red or green?", brief={"wall": "north"}, resume_within=7_000, key=key)
-    visitor = visit(service.admin)
+    ui = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
-    assert "red or green?" in visitor.get("/work").text
-    page = visitor.get(path)
+    assert "red or green?" in ui.get("/work").text
+    page = ui.get(path)
     assert "red or green?" in page.text
     assert '"wall": "north"' in page.text
     assert "1 h 56 min left" in page.text
     assert "asked with key the <painter> " in page.text
     assert key not in page.text
-    visitor.send(path, path, input="a shade of red")
+    ui.send(path, path, input="a shade of red")
     lease = service.call("POST", "/v1/tasks/claim", {"queue": queue, "worker": "w"}, key=key).json
     again = {"task_id": task_id, "fencing_token": lease["fencing_token"], "reason": "which shade?"}
     assert service.post("/v1/tasks/park", again, key=key).status == 200
 
-    assert "a shade of red" in visitor.get(path).text
-    assert "no deadline" in visitor.get(path).text
+    assert "a shade of red" in ui.get(path).text
+    assert "no deadline" in ui.get(path).text
 
 
-def test_an_answer_as_text(service: Running, queue: str, visit: Visit) -> None:
+def test_a_text_answer_is_stored_as_a_string(
+    service: Running, queue: str, ui_client: UiClientFactory
+) -> None:
     """A text answer becomes a JSON string with its line breaks, and the page confirms it."""
     task_id = parked(service, queue)
-    visitor = visit(service.admin)
+    ui = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
-    there = visitor.send(path, path, input="yes,\r\nbut 'gently'").headers["location"]
-    assert "Answered" in visitor.get(there).text
-    assert task_id in visitor.get(there).text
+    location = ui.send(path, path, input="yes,\r\nbut 'gently'").headers["location"]
+    assert "Answered" in ui.get(location).text
+    assert task_id in ui.get(location).text
 
     assert answer(service, task_id) == "yes,\nbut 'gently'"
 
 
-def test_an_answer_as_json(service: Running, queue: str, visit: Visit) -> None:
+def test_a_json_answer_is_stored_as_given(service: Running, queue: str, ui_client: UiClientFactory) -> None:
     """A JSON answer is used as is. Invalid JSON gives 400, changes nothing and stays in the form."""
     task_id = parked(service, queue)
-    visitor = visit(service.admin)
+    ui = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
-    refused = visitor.send(f"{path}?as=json", path, 400, input='{"a": }')
+    refused = ui.send(f"{path}?as=json", path, 400, input='{"a": }')
     assert "is not valid JSON" in refused.text
     assert '{"a": }' in Page(refused.text).text
-    visitor.send(f"{path}?as=json", path, input='{"a": [1, null]}')
+    ui.send(f"{path}?as=json", path, input='{"a": [1, null]}')
 
     assert answer(service, task_id) == {"a": [1, None]}
 
 
-def test_a_form_from_the_schema(service: Running, queue: str, visit: Visit) -> None:
+def test_a_schema_produces_a_form(service: Running, queue: str, ui_client: UiClientFactory) -> None:
     """A schema produces one field per property. Filled fields become the input; empty ones are omitted."""
     task_id = parked(service, queue, input_schema=SCHEMA)
-    visitor = visit(service.admin)
+    ui = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
-    page = visitor.get(path)
+    page = ui.get(path)
     assert "Go ahead?" in page.text
     assert "For the record" in page.text
     filled = {
@@ -105,7 +107,7 @@ def test_a_form_from_the_schema(service: Running, queue: str, visit: Visit) -> N
         field(page, "checks"): ['"lint"', '"test"'],
         field(page, "note"): "",
     }
-    visitor.send(path, path, **filled)
+    ui.send(path, path, **filled)
 
     assert answer(service, task_id) == {
         "approve": True,
@@ -116,7 +118,7 @@ def test_a_form_from_the_schema(service: Running, queue: str, visit: Visit) -> N
 
 
 @pytest.mark.parametrize(
-    ("label", "value", "says"),
+    ("label", "value", "expected"),
     [
         ("approve", "", "Go ahead?: a value is required"),
         ("branch", '"other"', "branch: must be one of the listed choices"),
@@ -124,38 +126,43 @@ def test_a_form_from_the_schema(service: Running, queue: str, visit: Visit) -> N
         ("retries", "11", "input.retries"),
     ],
 )
-def test_a_form_filled_in_wrongly(
-    service: Running, queue: str, visit: Visit, label: str, value: str, says: str
+def test_an_invalid_form_keeps_the_task_parked(
+    service: Running, queue: str, ui_client: UiClientFactory, label: str, value: str, expected: str
 ) -> None:
     """An invalid value gives 400 and names the field. The task stays parked and the input is kept."""
     task_id = parked(service, queue, input_schema=SCHEMA)
-    visitor = visit(service.admin)
+    ui = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
-    page = visitor.get(path)
+    page = ui.get(path)
     filled = {field(page, "approve"): "true", field(page, "note"): "keep this", field(page, label): value}
-    refused = visitor.send(path, path, 400, **filled)
+    refused = ui.send(path, path, 400, **filled)
 
-    assert says in Page(refused.text).text
+    assert expected in Page(refused.text).text
     assert "keep this" in refused.text
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"
 
 
-def test_ones_own_park_is_refused(service: Running, queue: str, visit: Visit) -> None:
+def test_a_key_cannot_answer_a_task_it_parked(
+    service: Running, queue: str, ui_client: UiClientFactory
+) -> None:
     """The key that parked a task does not see it in the list and cannot answer it."""
     key = service.key(name="its own")
     task_id = parked(service, queue, key=key)
     elsewhere = parked(service, queue)
-    own = visit(key)
+    own_service = ui_client(key)
     path = f"/work/tasks/{task_id}"
-    assert [task_id in own.get("/work").text, elsewhere[-12:] in own.get("/work").text] == [False, True]
-    assert "may not resume it" in own.get(path, status=403).text
-    form = own.get(f"/work/tasks/{elsewhere}").form(f"/work/tasks/{elsewhere}")
-    own.post(path, {**form, "input": "yes"}, status=403)
+    assert [task_id in own_service.get("/work").text, elsewhere[-12:] in own_service.get("/work").text] == [
+        False,
+        True,
+    ]
+    assert "may not resume it" in own_service.get(path, status=403).text
+    form = own_service.get(f"/work/tasks/{elsewhere}").form(f"/work/tasks/{elsewhere}")
+    own_service.post(path, {**form, "input": "yes"}, status=403)
 
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"
 
 
-def test_lists_what_one_may_answer(service: Running, visit: Visit) -> None:
+def test_the_list_is_limited_to_the_keys_grant(service: Running, ui_client: UiClientFactory) -> None:
     """The list is limited to the key's queues, kinds and effect classes. `write-repo` needs an admin key."""
     queues = [service.queue(f"rights-{name}") for name in ("a", "b")]
     tasks = {
@@ -166,7 +173,7 @@ def test_lists_what_one_may_answer(service: Running, visit: Visit) -> None:
     }
 
     def seen(**grant: Any) -> set[tuple[str, str, str]]:
-        text = visit(service.key(**grant)).get("/work").text
+        text = ui_client(service.key(**grant)).get("/work").text
         return {name for name, task_id in tasks.items() if task_id[-12:] in text}
 
     a, b = queues
@@ -178,19 +185,21 @@ def test_lists_what_one_may_answer(service: Running, visit: Visit) -> None:
         (b, "k", "write-repo"),
         (b, "l", "write-repo"),
     }
-    one = visit(service.key()).get(f"/work?queue={a}").text
-    assert [tasks[q, "k", "read"][-12:] in one for q in queues] == [True, False]
+    filtered = ui_client(service.key()).get(f"/work?queue={a}").text
+    assert [tasks[q, "k", "read"][-12:] in filtered for q in queues] == [True, False]
 
 
-def test_a_park_is_answered_once(service: Running, queue: str, visit: Visit) -> None:
+def test_a_parked_task_is_answered_only_once(
+    service: Running, queue: str, ui_client: UiClientFactory
+) -> None:
     """A form that is submitted twice or belongs to an earlier park gives 409 and changes nothing."""
     task_id = parked(service, queue)
-    first, second = visit(service.admin), visit(service.admin)
+    first, second = ui_client(service.admin), ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
     late = second.get(path).form(path)
     first.send(path, path, input="yes")
-    told = second.post(path, {**late, "input": "no"}, status=409).text
-    assert "not parked: it was already resumed from park 1" in told
+    text = second.post(path, {**late, "input": "no"}, status=409).text
+    assert "not parked: it was already resumed from park 1" in text
     assert "it was already resumed" in second.get(path, status=409).text
     lease = service.claim(queue).json
     again = {"task_id": task_id, "fencing_token": lease["fencing_token"], "reason": "and now?"}
@@ -200,14 +209,14 @@ def test_a_park_is_answered_once(service: Running, queue: str, visit: Visit) -> 
     assert service.get(f"/v1/tasks/{task_id}").json["parks"] == 2
 
 
-def test_an_answer_is_recorded_with_its_key(service: Running, queue: str, visit: Visit) -> None:
+def test_an_answer_is_recorded_with_its_key(service: Running, queue: str, ui_client: UiClientFactory) -> None:
     """An answer from the UI is logged like an API call by the same key, and the result's receipt verifies."""
     issued = service.post("/v1/admin/keys", {"name": "answerer", "queues": [queue]}).json
     task_id = parked(service, queue)
     path = f"/work/tasks/{task_id}"
-    visit(issued["key"]).send(path, path, input="yes")
+    ui_client(issued["key"]).send(path, path, input="yes")
     lines = service.get("/v1/events?limit=10000").json["events"]
-    (line,) = [one for one in lines if one["task_id"] == task_id and one["type"] == "resumed"]
+    (line,) = [line for line in lines if line["task_id"] == task_id and line["type"] == "resumed"]
     lease = service.claim(queue).json
     submit = {"task_id": task_id, "fencing_token": lease["fencing_token"], "output": lease["inputs"]}
     receipt = service.post("/v1/tasks/submit", submit, headers={"idempotency-key": task_id}).json
@@ -216,62 +225,66 @@ def test_an_answer_is_recorded_with_its_key(service: Running, queue: str, visit:
     assert receipt["sha256"] == receipt_of(task_id, lease["fencing_token"], True, lease["inputs"], None)
 
 
-def test_an_answer_may_not_hold_the_key(service: Running, queue: str, visit: Visit) -> None:
+def test_an_answer_cannot_contain_the_key(service: Running, queue: str, ui_client: UiClientFactory) -> None:
     """An answer that contains the signed-in key is rejected, because it would be stored and shown."""
     task_id = parked(service, queue)
-    visitor = visit(service.admin)
+    ui = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
-    refused = visitor.send(path, path, 400, input=f"use {service.admin} please")
+    refused = ui.send(path, path, 400, input=f"use {service.admin} please")
 
     assert service.admin not in refused.text
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"
-    visitor.send(path, path, input="use tessera_another-key-that-is-nobody's")
+    ui.send(path, path, input="use tessera_another-key-that-is-nobody's")
 
 
-def test_a_form_that_is_none(service: Running, queue: str, visit: Visit) -> None:
+def test_a_malformed_form_is_rejected(service: Running, queue: str, ui_client: UiClientFactory) -> None:
     """A body that is not a form or has no park number is rejected."""
     task_id = parked(service, queue)
-    visitor = visit(service.admin)
+    ui = ui_client(service.admin)
     path = f"/work/tasks/{task_id}"
-    form = visitor.get(path).form(path)
-    assert visitor.http.post(path, json=form).status_code == 415
+    form = ui.get(path).form(path)
+    assert ui.http.post(path, json=form).status_code == 415
     garbled = {"content-type": "application/x-www-form-urlencoded"}
-    assert visitor.http.post(path, content=b"input=%ff&form=\xff", headers=garbled).status_code == 400
+    assert ui.http.post(path, content=b"input=%ff&form=\xff", headers=garbled).status_code == 400
     for park in ("", "x", "0x1", "9" * 17, "\u0661"):
-        visitor.post(path, {**form, "park": park, "input": "yes"}, status=400)
-    visitor.post(path, {**form, "mode": "fields", "input": "yes"}, status=400)
-    visitor.get(f"{path}?as=poem", status=400)
-    visitor.get("/work?order=1", status=400)
+        ui.post(path, {**form, "park": park, "input": "yes"}, status=400)
+    ui.post(path, {**form, "mode": "fields", "input": "yes"}, status=400)
+    ui.get(f"{path}?as=poem", status=400)
+    ui.get("/work?order=1", status=400)
 
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"
 
 
-def test_what_is_not_parked(service: Running, queue: str, visit: Visit) -> None:
+def test_only_accessible_parked_tasks_can_be_answered(
+    service: Running, queue: str, ui_client: UiClientFactory
+) -> None:
     """A missing task gives 404, one that is not parked 409, and one in another queue 403."""
-    visitor = visit(service.key(queues=[queue]))
+    ui = ui_client(service.key(queues=[queue]))
     elsewhere = parked(service, service.queue(f"{queue}-other"))
-    visitor.get("/work/tasks/nothing", status=404)
-    visitor.get(f"/work/tasks/{'x' * 200}", status=404)
-    visitor.get(f"/work/tasks/{service.enqueue(queue)}", status=409)
+    ui.get("/work/tasks/nothing", status=404)
+    ui.get(f"/work/tasks/{'x' * 200}", status=404)
+    ui.get(f"/work/tasks/{service.enqueue(queue)}", status=409)
 
-    visitor.get(f"/work/tasks/{elsewhere}", status=403)
+    ui.get(f"/work/tasks/{elsewhere}", status=403)
 
 
-def test_a_question_is_answered_while_its_asker_works(service: Running, queue: str, visit: Visit) -> None:
+def test_a_non_blocking_question_can_be_answered(
+    service: Running, queue: str, ui_client: UiClientFactory
+) -> None:
     """A non-blocking question is listed, can be answered once, and the answer reaches the worker's lease."""
     task_id, key = service.enqueue(queue), service.key(queues=[queue])
     service.call("POST", "/v1/tasks/claim", {"queue": queue, "worker": "curious"}, key=key)
-    ask = {"task_id": task_id, "fencing_token": 1, "question": "Tabs or spaces?"}
-    asked = service.call("POST", "/v1/questions", ask, key=key).json["question_id"]
-    path = f"/work/questions/{asked}"
-    assert "Tabs or spaces?" not in visit(key).get("/work").text
-    visitor = visit(service.admin)
-    assert "Tabs or spaces?" in visitor.get("/work").text
-    assert "Tabs or spaces?" in visitor.get(f"/admin/tasks/{task_id}").text
-    form = visitor.get(path).form(path)
-    visitor.post(path, {**form, "mode": "json", "input": "{"}, status=400)
-    there = visitor.post(path, {**form, "input": "spaces"}).headers["location"]
-    assert "spaces" in visitor.get(there).text
-    visitor.post(path, {**form, "input": "tabs"}, status=409)
+    body = {"task_id": task_id, "fencing_token": 1, "question": "Tabs or spaces?"}
+    question = service.call("POST", "/v1/questions", body, key=key).json["question_id"]
+    path = f"/work/questions/{question}"
+    assert "Tabs or spaces?" not in ui_client(key).get("/work").text
+    ui = ui_client(service.admin)
+    assert "Tabs or spaces?" in ui.get("/work").text
+    assert "Tabs or spaces?" in ui.get(f"/admin/tasks/{task_id}").text
+    form = ui.get(path).form(path)
+    ui.post(path, {**form, "mode": "json", "input": "{"}, status=400)
+    location = ui.post(path, {**form, "input": "spaces"}).headers["location"]
+    assert "spaces" in ui.get(location).text
+    ui.post(path, {**form, "input": "tabs"}, status=409)
 
-    assert service.get(f"/v1/questions/{asked}").json["answer"] == "spaces"
+    assert service.get(f"/v1/questions/{question}").json["answer"] == "spaces"

@@ -11,17 +11,17 @@ VERBS = ("export_entries", "import_entries")
 AT = "2026-01-01T00:00:00.000000Z"
 
 
-def entry(task_id: str, **more: Any) -> dict[str, Any]:
+def entry(task_id: str, **extra: Any) -> dict[str, Any]:
     """Return a task entry as another store would export it."""
     defaults = dict(queue="q", kind="k", effect_class="read", priority=0, state="ready", brief={})
-    return {"type": "task", "task_id": task_id, "created_at": AT, "updated_at": AT, **defaults, **more}
+    return {"type": "task", "task_id": task_id, "created_at": AT, "updated_at": AT, **defaults, **extra}
 
 
 def test_a_malformed_entry_fails_the_batch(harness: StoreHarness) -> None:
     """Nothing in the batch is imported, and the error gives the entry's index."""
     for wrong in (1, {"type": "lease"}, {**entry("b"), "spare": 1}, {"type": "record", "store": "s"}):
-        refusal = refused(harness, "invalid_request", harness.store.import_entries, [entry("a"), wrong])
-        assert refusal.detail.startswith("entries[1]")
+        error = refused(harness, "invalid_request", harness.store.import_entries, [entry("a"), wrong])
+        assert error.detail.startswith("entries[1]")
     refused(harness, "invalid_request", harness.store.import_lines, [entry("a")])
     refused(harness, "invalid_request", harness.store.import_lines, [{"type": "tessera", "format": 3}])
     refused(harness, "not_found", harness.store.export_entries, queues=["nowhere"])
@@ -62,7 +62,7 @@ def test_an_admin_key_sees_only_its_queues(harness: StoreHarness) -> None:
     mine, theirs = harness.enqueue(), harness.enqueue("other")
     store = harness.store
     key = store.as_key(store.issue_key(queues=["q"], scopes=["admin"], effect_classes=["read"]).key)
-    assert [one["task_id"] for one in key.export_entries().entries] == [mine]
+    assert [entry["task_id"] for entry in key.export_entries().entries] == [mine]
     refused(harness, "forbidden", key.export_entries, queues=["other"])
     refused(harness, "forbidden", key.export_entries, "records")
     done = key.import_entries([entry("a", queue="other"), entry("b", effect_class="public")])

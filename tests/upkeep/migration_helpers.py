@@ -15,7 +15,7 @@ from tessera.core.runtime import real_runtime
 from tessera.testing import die_at
 from tests.upkeep import sample_data
 
-DEATHS = ["page:7", "page:5"]  # one when migrating to PostgreSQL, one when migrating to a file
+CRASH_POINTS = ["page:7", "page:5"]  # one when migrating to PostgreSQL, one when migrating to a file
 POINTS = ["begun", "page:7", "copied", "compared", "verified", "placing", "finished"]
 
 
@@ -27,17 +27,17 @@ def command(source: str, target: str, *words: str) -> list[str]:
 WORDS = re.compile("(nouns|reflexes)_(words|parts)")
 
 
-class Cut(BaseException):
+class SimulatedCrash(BaseException):
     """A simulated crash that the program does not catch."""
 
 
-def cut_off(point: str, source: str, target: str) -> None:
+def crash_at(point: str, source: str, target: str) -> None:
     """Interrupt a migration at a crash point.
 
-    The points in `DEATHS` kill a real process. The others raise `Cut`, because starting a process takes
-    seconds.
+    The points in `CRASH_POINTS` kill a real process. The others raise `SimulatedCrash`, because starting a
+    process takes seconds.
     """
-    if point in DEATHS:
+    if point in CRASH_POINTS:
         die_at(f"move.{point}", command(source, target))
         return
     name, _, nth = point.partition(":")
@@ -46,9 +46,9 @@ def cut_off(point: str, source: str, target: str) -> None:
     def reach(reached: str) -> None:
         left[0] -= reached == f"move.{name}"
         if not left[0]:
-            raise Cut
+            raise SimulatedCrash
 
-    with pytest.raises(Cut):
+    with pytest.raises(SimulatedCrash):
         tessera.migrate_store(source, target, runtime=replace(real_runtime(), reach=reach))
 
 

@@ -17,7 +17,7 @@ UNKNOWN = ("Bearer tessera_of_nobody", "Basic dXNlcjpwYXNz", "Bearer ", "")
 
 
 @dataclass
-class Town:
+class PopulatedService:
     """The service, its existing values by field name, and its API keys by kind."""
 
     service: Running
@@ -26,15 +26,15 @@ class Town:
 
 
 @contextmanager
-def town(folder: Path) -> Iterator[Town]:
+def populated_service(directory: Path) -> Iterator[PopulatedService]:
     """Run a populated service, and check afterwards that it had no internal errors."""
-    with serving(folder) as service:
-        yield _filled(service)
+    with serving(directory) as service:
+        yield _populate(service)
         assert service.process.poll() is None
         assert "Traceback" not in service.log.read_text()
 
 
-def _filled(service: Running) -> Town:
+def _populate(service: Running) -> PopulatedService:
     service.queue(QUEUE, max_attempts=1)
     worker = service.key(name="worker", queues=[QUEUE], kinds=[KIND])
     leased = [_leased(service, worker) for _ in range(LEASED)]
@@ -45,7 +45,7 @@ def _filled(service: Running) -> Town:
     job = {"task_id": leased[0], "fencing_token": 1, "job_id": "job-1", "model": "m"}
     assert service.post("/v1/jobs", job, key=worker).status == 201
     question = {"task_id": leased[0], "fencing_token": 1, "question": "Which one?"}
-    asked = service.post("/v1/questions", question, key=worker).json["question_id"]
+    question_id = service.post("/v1/questions", question, key=worker).json["question_id"]
     ready = [service.enqueue(QUEUE, kind=KIND) for _ in range(READY)]
     assert service.post("/v1/stores/notes/records/a-key", {"value": 1}).status == 200
     assert service.post("/v1/feeds/news", {"payload": 1}).status == 201
@@ -61,7 +61,7 @@ def _filled(service: Running) -> Town:
         "task_id": [*leased, parked, dead, done, *ready[:8]],
         "fencing_token": [1],
         "job_id": ["job-1"],
-        "question_id": [asked],
+        "question_id": [question_id],
         "store": ["notes"],
         "bucket": ["nouns"],
         "key": ["a-key"],
@@ -80,7 +80,7 @@ def _filled(service: Running) -> Town:
         "worker": [f"Bearer {worker}"],
         "none": [*UNKNOWN, f"Bearer {_expired(service)}"],
     }
-    return Town(service, known, keys)
+    return PopulatedService(service, known, keys)
 
 
 def _leased(service: Running, worker: str) -> str:
@@ -90,15 +90,15 @@ def _leased(service: Running, worker: str) -> str:
     return task_id
 
 
-def _act(service: Running, key: str, verb: str, body: dict[str, Any], idempotency: str = "none") -> None:
-    reply = service.post(f"/v1/tasks/{verb}", body, key=key, headers={"idempotency-key": idempotency})
+def _act(service: Running, key: str, operation: str, body: dict[str, Any], idempotency: str = "none") -> None:
+    reply = service.post(f"/v1/tasks/{operation}", body, key=key, headers={"idempotency-key": idempotency})
     assert reply.status == 200, reply.body
 
 
 def _expired(service: Running) -> str:
     secret = service.key(name="expired")
-    beside = sqlite3.connect(service.store)
-    with beside:
-        beside.execute("update keys set expires_at = 1 where name = 'expired'")
-    beside.close()
+    connection = sqlite3.connect(service.store)
+    with connection:
+        connection.execute("update keys set expires_at = 1 where name = 'expired'")
+    connection.close()
     return secret

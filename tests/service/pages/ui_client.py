@@ -44,7 +44,7 @@ class Page(HTMLParser):
         return [attributes for name, attributes in self.tags if name == tag]
 
 
-class Visitor:
+class UiClient:
     """A web UI client with its own cookies."""
 
     def __init__(self, service: Running) -> None:
@@ -54,7 +54,7 @@ class Visitor:
 
     def _keep_cookies(self, _: httpx.Response) -> None:
         for cookie in self.http.cookies.jar:
-            cookie.secure = False  # a browser sends them to its own machine, with TLS or without
+            cookie.secure = False  # browsers send Secure cookies to localhost even without TLS
 
     def close(self) -> None:
         """Close the client."""
@@ -62,15 +62,15 @@ class Visitor:
 
     def get(self, path: str, status: int = 200) -> Page:
         """Fetch a page and check its status."""
-        answer = self.http.get(path)
-        assert answer.status_code == status, (answer.status_code, answer.text)
-        return Page(answer.text)
+        response = self.http.get(path)
+        assert response.status_code == status, (response.status_code, response.text)
+        return Page(response.text)
 
     def post(self, path: str, fields: dict[str, Any], status: int = 303, **headers: str) -> httpx.Response:
         """Post form fields and check the status."""
-        answer = self.http.post(path, data=fields, headers=headers)
-        assert answer.status_code == status, (answer.status_code, answer.text)
-        return answer
+        response = self.http.post(path, data=fields, headers=headers)
+        assert response.status_code == status, (response.status_code, response.text)
+        return response
 
     def sign_in(self, key: str, area: str = "/work") -> httpx.Response:
         """Sign in through an area's form."""
@@ -82,13 +82,13 @@ class Visitor:
         return self.post(action, {**self.get(page).form(action), **filled}, status)
 
 
-def parked(service: Running, queue: str, reason: str = "may I?", **more: Any) -> str:
+def parked(service: Running, queue: str, reason: str = "may I?", **extra: Any) -> str:
     """Enqueue a task, park it with a separate key, and return its id."""
-    schema, within = more.pop("input_schema", None), more.pop("resume_within", None)
-    key = more.pop("key", None) or service.key(
-        name="worker", effect_classes=[more.get("effect_class", "read"), "read"]
+    schema, within = extra.pop("input_schema", None), extra.pop("resume_within", None)
+    key = extra.pop("key", None) or service.key(
+        name="worker", effect_classes=[extra.get("effect_class", "read"), "read"]
     )
-    task_id = service.enqueue(queue, **more)
+    task_id = service.enqueue(queue, **extra)
     lease = service.call("POST", "/v1/tasks/claim", {"queue": queue, "worker": "w"}, key=key).json
     assert lease["task_id"] == task_id
     park = {

@@ -15,7 +15,7 @@ _WAITING = """select from pg_locks join pg_stat_activity using (pid)
 
 
 @contextmanager
-def sound(dsn: str) -> Iterator[tessera.Tessera]:
+def verified_store(dsn: str) -> Iterator[tessera.Tessera]:
     """Yield a store with the queue `q`, then check its counts and verify it."""
     with tessera.open(dsn) as store:
         store.define_queue("q", **QUEUE)
@@ -24,7 +24,7 @@ def sound(dsn: str) -> Iterator[tessera.Tessera]:
         assert store.verify().ok
 
 
-def until_one_waits(dsn: str) -> None:
+def wait_for_lock_waiter(dsn: str) -> None:
     """Block until some session is waiting for a lock in the database."""
     with psycopg.connect(dsn, autocommit=True) as observer:
         while observer.execute(_WAITING).fetchone() is None:

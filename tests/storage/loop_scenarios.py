@@ -22,17 +22,17 @@ SPEC = TaskSpec(queue="q", kind="k", brief=Raw(b'{"a":1}'))
 Scenario = Callable[[LoopEngine], Awaitable[Any]]
 
 
-def play(tmp_path: Path, runtime: Runtime, scenario: Scenario) -> Any:
+def run_scenario(tmp_path: Path, runtime: Runtime, scenario: Scenario) -> Any:
     """Run a scenario on a new engine with one queue, then check its counts."""
 
     async def main() -> Any:
         engine = LoopEngine(str(tmp_path / "s.db"), runtime, asyncio.get_running_loop())
         try:
             await engine.submit(define_queue, OWNER, DefineQueue(name="q"))
-            answer = await scenario(engine)
+            result = await scenario(engine)
             counts = await engine.read(queries.counts, OWNER, AskCounts(recount=True))
             assert counts.agree
-            return answer
+            return result
         finally:
             engine.close()
 

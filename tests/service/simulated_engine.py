@@ -14,10 +14,10 @@ from tessera.service.admission_limit import AdmissionLimit
 from tessera.service.fair_queue import FairQueue
 from tessera.storage.engine_metrics import EngineMetrics
 
-HTTP_US = 200  # to read a request, and as much to send its answer
-VERB_US = 300  # a claim in the transaction
-TURN_VERBS_MAX = 32
-SPLIT_VERBS_MIN = 16
+HTTP_US = 200  # time to read a request, and again to send its response
+OPERATION_US = 300  # time to run one claim in the transaction
+TURN_OPERATIONS_MAX = 32
+SPLIT_OPERATIONS_MIN = 16
 SECOND = 1_000_000
 
 
@@ -25,14 +25,14 @@ SECOND = 1_000_000
 class Request:
     """A claim or heartbeat in flight."""
 
-    key: str | None  # None: a heartbeat
+    key: str | None  # None for a heartbeat
     asked_us: int
     entered_us: int = 0
     done: Callable[[], None] | None = None
 
 
 @dataclass
-class Seen:
+class Measurements:
     """The measurements from a simulation run."""
 
     claims: Counter[str] = field(default_factory=Counter)
@@ -49,19 +49,19 @@ class Seen:
         return [limit for at, limit in self.limits if first_s * SECOND <= at <= last_s * SECOND]
 
 
-class Engine:
+class SimulatedEngine:
     """The simulated service."""
 
     def __init__(self, sync_us: Callable[[int], int], fixed: int | None = None) -> None:
         self.now = 0
-        self.seen = Seen()
+        self.seen = Measurements()
         self.admission = AdmissionLimit()
         self._sync_us = sync_us
         self._meter = EngineMetrics()
         self._fixed = fixed
         self._events: list[tuple[int, int, Callable[[], None]]] = []
         self._order = 0
-        self._work: deque[tuple[int, Callable[[], None]]] = deque()  # for the core
+        self._work: deque[tuple[int, Callable[[], None]]] = deque()  # work queued for the CPU core
         self._busy = False
         self._gate: FairQueue[Request] = FairQueue()
         self._running = 0
@@ -91,11 +91,11 @@ class Engine:
 
         self._at(every_us, beat)
 
-    def run(self, until_us: int) -> Seen:
+    def run(self, until_us: int) -> Measurements:
         """Advance the simulated time."""
         while self._events and self._events[0][0] <= until_us:
-            self.now, _, act = heappop(self._events)
-            act()
+            self.now, _, action = heappop(self._events)
+            action()
         return self.seen
 
     def _limit(self) -> int:
@@ -103,9 +103,9 @@ class Engine:
 
     def _enter(self, request: Request) -> None:
         self._gate.add(request.key or "", request, 1)
-        self._let_in()
+        self._admit()
 
-    def _let_in(self) -> None:
+    def _admit(self) -> None:
         while self._running < self._limit() and len(self._gate):
             request = self._gate.next()
             assert request is not None
@@ -118,10 +118,10 @@ class Engine:
         crowded = len(self._gate) > 0
         self._running -= 1
         self.seen.claims[request.key or ""] += 1
-        took = self.now - request.entered_us
-        self.admission.record(self.now, took, self._meter.sync_us, crowded)
+        elapsed = self.now - request.entered_us
+        self.admission.record(self.now, elapsed, self._meter.sync_us, crowded)
         self.seen.limits.append((self.now, self._limit()))
-        self._let_in()
+        self._admit()
 
     def _submit(self, request: Request) -> None:
         self._line.append(request)
@@ -129,12 +129,12 @@ class Engine:
 
     def _turn(self) -> None:
         self._turn_planned = False
-        number = min(len(self._line), TURN_VERBS_MAX)
-        if self._syncing is None and len(self._line) >= SPLIT_VERBS_MIN:
+        number = min(len(self._line), TURN_OPERATIONS_MAX)
+        if self._syncing is None and len(self._line) >= SPLIT_OPERATIONS_MIN:
             number = min(number, len(self._line) // 2)
-        self._line.sort(key=lambda one: one.key is not None)
+        self._line.sort(key=lambda request: request.key is not None)
         jobs, self._line = self._line[:number], self._line[number:]
-        self._compute(VERB_US * number, lambda: self._ran(jobs), first=True)
+        self._compute(OPERATION_US * number, lambda: self._ran(jobs), first=True)
 
     def _ran(self, jobs: list[Request]) -> None:
         self._open += jobs
@@ -151,17 +151,17 @@ class Engine:
         if self._syncing is None and self._open:
             batch, self._open = self._open, []
             self._syncing = batch
-            took = self._sync_us(self.now)
-            self._at(self.now + took, lambda: self._compute(0, lambda: self._synced(batch, took)))
+            elapsed = self._sync_us(self.now)
+            self._at(self.now + elapsed, lambda: self._compute(0, lambda: self._synced(batch, elapsed)))
 
-    def _synced(self, batch: list[Request], took: int) -> None:
-        self._meter.synced(took)
+    def _synced(self, batch: list[Request], elapsed: int) -> None:
+        self._meter.synced(elapsed)
         self._syncing = None
         self._flush()
-        for request in sorted(batch, key=lambda one: one.key is not None):
-            self._compute(HTTP_US, lambda request=request: self._answer(request))
+        for request in sorted(batch, key=lambda queued: queued.key is not None):
+            self._compute(HTTP_US, lambda request=request: self._respond(request))
 
-    def _answer(self, request: Request) -> None:
+    def _respond(self, request: Request) -> None:
         if request.key is None:
             self.seen.beats_us.append(self.now - request.asked_us)
             return
@@ -169,24 +169,24 @@ class Engine:
         if request.done is not None:
             request.done()
 
-    def _compute(self, cost_us: int, act: Callable[[], None], first: bool = False) -> None:
-        (self._work.appendleft if first else self._work.append)((cost_us, act))
+    def _compute(self, cost_us: int, action: Callable[[], None], first: bool = False) -> None:
+        (self._work.appendleft if first else self._work.append)((cost_us, action))
         if not self._busy:
             self._next()
 
     def _next(self) -> None:
         if self._work:
             self._busy = True
-            cost, act = self._work.popleft()
+            cost, action = self._work.popleft()
 
             def end() -> None:
                 self._busy = False
-                act()
+                action()
                 if not self._busy:
                     self._next()
 
             self._at(self.now + cost, end)
 
-    def _at(self, when: int, act: Callable[[], None]) -> None:
+    def _at(self, when: int, action: Callable[[], None]) -> None:
         self._order += 1
-        heappush(self._events, (when, self._order, act))
+        heappush(self._events, (when, self._order, action))

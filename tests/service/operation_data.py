@@ -19,7 +19,7 @@ _numbers = count(1)
 
 
 @dataclass
-class Stage:
+class OperationData:
     """A queue with helpers that create whatever state an operation needs."""
 
     service: Running
@@ -41,9 +41,9 @@ class Stage:
         body = {"queue": self.queue, "worker": "w"}
         return str(self.service.post("/v1/tasks/claim", body, key=self.worker_key).json["task_id"])
 
-    def act(self, verb: str, body: dict[str, Any], **headers: str) -> Reply:
+    def act(self, operation: str, body: dict[str, Any], **headers: str) -> Reply:
         """Run an operation as the worker."""
-        return self.service.post(f"/v1/tasks/{verb}", body, key=self.worker_key, headers=headers)
+        return self.service.post(f"/v1/tasks/{operation}", body, key=self.worker_key, headers=headers)
 
     def parked(self) -> str:
         """Create a task that is waiting for input."""
@@ -153,99 +153,108 @@ class Stage:
 CLAIM = {"agent_id": "agt_a", "idempotency_key": "once"}
 
 
-def _lease(stage: Stage, **more: Any) -> dict[str, Any]:
-    return {"task_id": stage.leased(), "fencing_token": 1, **more}
+def _lease(data: OperationData, **extra: Any) -> dict[str, Any]:
+    return {"task_id": data.leased(), "fencing_token": 1, **extra}
 
 
-def _submit(stage: Stage) -> dict[str, Any]:
-    return {**_lease(stage), "output": {"a": 1}}
+def _submit(data: OperationData) -> dict[str, Any]:
+    return {**_lease(data), "output": {"a": 1}}
 
 
-# What to ask of each verb so that it does something: the body, or the names in the path.
-ASKS: dict[str, Callable[[Stage], dict[str, Any]]] = {
-    "define_queue": lambda stage: {"name": stage.queue},
-    "pause_queue": lambda stage: {"name": stage.queue},
-    "resume_queue": lambda stage: {"name": stage.queue},
-    "define_limit": lambda stage: {"queue": stage.queue, "at_once": 9},
-    "limits": lambda stage: {"queue": stage.queue},
-    "pause_starts": lambda stage: {"queue": stage.queue, "seconds": 0.1, "resource": "account:a"},
-    "enqueue": lambda stage: {"queue": stage.queue, "kind": "k", "brief": {}},
-    "enqueue_batch": lambda stage: {"tasks": [{"queue": stage.queue, "kind": "k", "brief": {}}]},
-    "claim": lambda stage: {"queue": stage.queue, "worker": "w", "_": stage.ready()},
-    "claim_batch": lambda stage: {"queue": stage.queue, "worker": "w", "limit": 2, "_": stage.ready()},
+# The body fields and path parameters with which each operation succeeds.
+REQUEST_FIELDS: dict[str, Callable[[OperationData], dict[str, Any]]] = {
+    "define_queue": lambda data: {"name": data.queue},
+    "pause_queue": lambda data: {"name": data.queue},
+    "resume_queue": lambda data: {"name": data.queue},
+    "define_limit": lambda data: {"queue": data.queue, "at_once": 9},
+    "limits": lambda data: {"queue": data.queue},
+    "pause_starts": lambda data: {"queue": data.queue, "seconds": 0.1, "resource": "account:a"},
+    "enqueue": lambda data: {"queue": data.queue, "kind": "k", "brief": {}},
+    "enqueue_batch": lambda data: {"tasks": [{"queue": data.queue, "kind": "k", "brief": {}}]},
+    "claim": lambda data: {"queue": data.queue, "worker": "w", "_": data.ready()},
+    "claim_batch": lambda data: {
+        "queue": data.queue,
+        "worker": "w",
+        "limit": 2,
+        "_": data.ready(),
+    },
     "heartbeat": _lease,
-    "backlog": lambda stage: {"{name}": stage.queue},
-    "read_lease": lambda stage: {"{task_id}": stage.leased(), "{part}": "brief", "fencing_token": 1},
+    "backlog": lambda data: {"{name}": data.queue},
+    "read_lease": lambda data: {"{task_id}": data.leased(), "{part}": "brief", "fencing_token": 1},
     "submit": _submit,
-    "submit_batch": lambda stage: {"submits": [{**_submit(stage), "idempotency_key": stage.queue}]},
-    "split": lambda stage: _lease(stage, children=[{"brief": {}}]),
-    "park": lambda stage: _lease(stage, reason="why"),
-    "resume": lambda stage: {"task_id": stage.parked(), "input": {}},
+    "submit_batch": lambda data: {"submits": [{**_submit(data), "idempotency_key": data.queue}]},
+    "split": lambda data: _lease(data, children=[{"brief": {}}]),
+    "park": lambda data: _lease(data, reason="why"),
+    "resume": lambda data: {"task_id": data.parked(), "input": {}},
     "release": _lease,
-    "cancel": lambda stage: {"task_id": stage.ready(), "reason": "why"},
-    "requeue": lambda stage: {"task_id": stage.dead()},
-    "define_schedule": lambda stage: {"name": stage.queue, **stage.schedule()},
-    "run_schedule": lambda stage: {"name": stage.scheduled()},
-    "remove_schedule": lambda stage: {"name": stage.scheduled()},
-    "handover": lambda stage: {"{task_id}": stage.ready()},
-    "note": lambda stage: {"task_id": stage.ready(), "text": "It is b.py."},
-    "notes": lambda stage: {"task_id": stage.ready()},
-    "ask": lambda stage: _lease(stage, question="Which one?"),
-    "answer": lambda stage: {"{question_id}": stage.question(), "answer": 1},
-    "question": lambda stage: {"{question_id}": stage.question()},
-    "set_instructions": lambda stage: {"queue": stage.queue, "text": "Read first."},
-    "instructions": lambda stage: {"queue": stage.queue},
-    "requeue_tasks": lambda stage: {"task_ids": [stage.dead()]},
-    "cancel_tasks": lambda stage: {"task_ids": [stage.ready()], "reason": "why"},
-    "dismiss_tasks": lambda stage: {"task_ids": [stage.dead()]},
-    "edit_tasks": lambda stage: {"task_ids": [stage.ready()], "priority": 5},
-    "import_entries": lambda stage: {"entries": []},
-    "change": lambda stage: {"{change_id}": "c_0063f8c1a2b3c4d0a1b2c3d"},
-    "register_job": lambda stage: _lease(stage, job_id=f"job-{next(_numbers)}", model="m"),
-    "update_job": lambda stage: {"{job_id}": stage.job(), "status": "completed"},
-    "dismiss_alert": lambda stage: {"{alert_id}": stage.alert()},
-    "task": lambda stage: {"{task_id}": stage.ready()},
-    "results": lambda stage: {"{task_id}": stage.dead()},
-    "revoke_key": lambda stage: {"{key_id}": stage.key_id()},
-    "issue_key": lambda stage: {"name": "another"},
-    "set_retention": lambda stage: {"what": "tasks", "name": stage.queue, "days": 30},
-    "expired": lambda stage: {"what": "tasks", "name": stage.queue, "days": 30},
-    "removed_task": lambda stage: {"{task_id}": stage.removed()},
-    "put_record": lambda stage: {"{store}": "notes", "{key}": stage.queue, "value": 1},
-    "put_records": lambda stage: {"writes": [{"store": "notes", "key": stage.queue, "value": 1}]},
-    "get_record": lambda stage: {"{store}": "notes", "{key}": stage.record()},
-    "record_history": lambda stage: {"{store}": "notes", "{key}": stage.record()},
-    "list_records": lambda stage: {"{store}": "notes"},
-    "publish_feed": lambda stage: {"{feed}": "news", "payload": {}},
-    "poll_feed": lambda stage: {"{feed}": "news"},
-    "put_blob": lambda stage: {"bytes": stage.queue.encode()},
-    "get_blob": lambda stage: {"{sha256}": stage.blob()},
-    "blob_meta": lambda stage: {"{sha256}": stage.blob()},
-    "define_bucket": lambda stage: {"name": stage.queue},
-    "put_object": lambda stage: {"{bucket}": "nouns", "{key}": stage.queue, "bytes": b"x"},
-    "get_object": lambda stage: {"{bucket}": "nouns", "{key}": stage.object()},
-    "object_meta": lambda stage: {"{bucket}": "nouns", "{key}": stage.object()},
-    "object_history": lambda stage: {"{bucket}": "nouns", "{key}": stage.object()},
-    "list_objects": lambda stage: {"{bucket}": "nouns"},
-    "define_workspace": lambda stage: {"workspace_id": stage.workspace(), "name": "another"},
-    "define_role": lambda stage: {"workspace_id": stage.workspace(), "role_id": "role_r", "name": "R"},
-    "assign_queue": lambda stage: {"workspace_id": stage.workspace(), "queue_id": stage.queue},
-    "define_agent": lambda stage: {"workspace_id": stage.workspace(), "agent_id": "agt_a"},
-    "define_lite_task": lambda stage: stage.lite_task(),
-    "workspace": lambda stage: {"{workspace_id}": stage.workspace()},
-    "topic_messages": lambda stage: {"{role_id}": stage.lite_role()},
-    "claim_next": lambda stage: {"{queue_id}": stage.queue, "_": stage.lite_ready(), **CLAIM},
-    "claim_task": lambda stage: {"{task_id}": stage.lite_ready(), **CLAIM},
-    "search_nouns": lambda stage: {"query": "notes"},
-    "noun": lambda stage: {"{place}": "notes", "{key}": stage.record()},
-    "read_noun": lambda stage: {"{place}": "nouns", "{key}": stage.object()},
-    "match_reflex": lambda stage: {"query": "notes"},
+    "cancel": lambda data: {"task_id": data.ready(), "reason": "why"},
+    "requeue": lambda data: {"task_id": data.dead()},
+    "define_schedule": lambda data: {"name": data.queue, **data.schedule()},
+    "run_schedule": lambda data: {"name": data.scheduled()},
+    "remove_schedule": lambda data: {"name": data.scheduled()},
+    "handover": lambda data: {"{task_id}": data.ready()},
+    "note": lambda data: {"task_id": data.ready(), "text": "It is b.py."},
+    "notes": lambda data: {"task_id": data.ready()},
+    "ask": lambda data: _lease(data, question="Which one?"),
+    "answer": lambda data: {"{question_id}": data.question(), "answer": 1},
+    "question": lambda data: {"{question_id}": data.question()},
+    "set_instructions": lambda data: {"queue": data.queue, "text": "Read first."},
+    "instructions": lambda data: {"queue": data.queue},
+    "requeue_tasks": lambda data: {"task_ids": [data.dead()]},
+    "cancel_tasks": lambda data: {"task_ids": [data.ready()], "reason": "why"},
+    "dismiss_tasks": lambda data: {"task_ids": [data.dead()]},
+    "edit_tasks": lambda data: {"task_ids": [data.ready()], "priority": 5},
+    "import_entries": lambda data: {"entries": []},
+    "change": lambda data: {"{change_id}": "c_0063f8c1a2b3c4d0a1b2c3d"},
+    "register_job": lambda data: _lease(data, job_id=f"job-{next(_numbers)}", model="m"),
+    "update_job": lambda data: {"{job_id}": data.job(), "status": "completed"},
+    "dismiss_alert": lambda data: {"{alert_id}": data.alert()},
+    "task": lambda data: {"{task_id}": data.ready()},
+    "results": lambda data: {"{task_id}": data.dead()},
+    "revoke_key": lambda data: {"{key_id}": data.key_id()},
+    "issue_key": lambda data: {"name": "another"},
+    "set_retention": lambda data: {"what": "tasks", "name": data.queue, "days": 30},
+    "expired": lambda data: {"what": "tasks", "name": data.queue, "days": 30},
+    "removed_task": lambda data: {"{task_id}": data.removed()},
+    "put_record": lambda data: {"{store}": "notes", "{key}": data.queue, "value": 1},
+    "put_records": lambda data: {"writes": [{"store": "notes", "key": data.queue, "value": 1}]},
+    "get_record": lambda data: {"{store}": "notes", "{key}": data.record()},
+    "record_history": lambda data: {"{store}": "notes", "{key}": data.record()},
+    "list_records": lambda data: {"{store}": "notes"},
+    "publish_feed": lambda data: {"{feed}": "news", "payload": {}},
+    "poll_feed": lambda data: {"{feed}": "news"},
+    "put_blob": lambda data: {"bytes": data.queue.encode()},
+    "get_blob": lambda data: {"{sha256}": data.blob()},
+    "blob_meta": lambda data: {"{sha256}": data.blob()},
+    "define_bucket": lambda data: {"name": data.queue},
+    "put_object": lambda data: {"{bucket}": "nouns", "{key}": data.queue, "bytes": b"x"},
+    "get_object": lambda data: {"{bucket}": "nouns", "{key}": data.object()},
+    "object_meta": lambda data: {"{bucket}": "nouns", "{key}": data.object()},
+    "object_history": lambda data: {"{bucket}": "nouns", "{key}": data.object()},
+    "list_objects": lambda data: {"{bucket}": "nouns"},
+    "define_workspace": lambda data: {"workspace_id": data.workspace(), "name": "another"},
+    "define_role": lambda data: {
+        "workspace_id": data.workspace(),
+        "role_id": "role_r",
+        "name": "R",
+    },
+    "assign_queue": lambda data: {"workspace_id": data.workspace(), "queue_id": data.queue},
+    "define_agent": lambda data: {"workspace_id": data.workspace(), "agent_id": "agt_a"},
+    "define_lite_task": lambda data: data.lite_task(),
+    "workspace": lambda data: {"{workspace_id}": data.workspace()},
+    "topic_messages": lambda data: {"{role_id}": data.lite_role()},
+    "claim_next": lambda data: {"{queue_id}": data.queue, "_": data.lite_ready(), **CLAIM},
+    "claim_task": lambda data: {"{task_id}": data.lite_ready(), **CLAIM},
+    "search_nouns": lambda data: {"query": "notes"},
+    "noun": lambda data: {"{place}": "notes", "{key}": data.record()},
+    "read_noun": lambda data: {"{place}": "nouns", "{key}": data.object()},
+    "match_reflex": lambda data: {"query": "notes"},
 }
 
 
-def place(stage: Stage, row: Row) -> tuple[str, dict[str, Any]]:
+def path_and_fields(data: OperationData, row: Row) -> tuple[str, dict[str, Any]]:
     """Return an operation's path with parameters filled in, and the remaining fields."""
-    fields = ASKS.get(row.name, lambda stage: {})(stage)
+    fields = REQUEST_FIELDS.get(row.name, lambda data: {})(data)
     fields.pop("_", None)
     path = row.path or ""
     for name in [name for name in fields if name.startswith("{")]:
@@ -253,11 +262,11 @@ def place(stage: Stage, row: Row) -> tuple[str, dict[str, Any]]:
     return path, fields
 
 
-def ask(stage: Stage, row: Row, key: str | None) -> Reply:
+def call_operation(data: OperationData, row: Row, key: str | None) -> Reply:
     """Call an operation with the given key."""
-    path, fields = place(stage, row)
+    path, fields = path_and_fields(data, row)
     query = {**(fields if row.reads else {}), **({row.flag: "true"} if row.flag is not None else {})}
     path += f"?{urlencode(query)}" if query else ""
     headers = {"idempotency-key": f"key-{next(_numbers)}"} if row.name == "submit" else {}
     body = None if row.reads else fields.pop("bytes", fields)
-    return stage.service.call(row.method, path, body, key=key, headers=headers)
+    return data.service.call(row.method, path, body, key=key, headers=headers)
