@@ -30,7 +30,7 @@ def sha256(data: bytes) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
-def spoil(harness: StoreHarness, sql: str) -> None:
+def corrupt(harness: StoreHarness, sql: str) -> None:
     """Corrupt the stored chunks, as a failing disk would."""
     with closing(apsw.Connection(str(harness.path))) as file:
         file.execute(sql)
@@ -263,7 +263,7 @@ def test_damaged_blob_is_never_returned(
     """No part of a damaged blob is returned. The read fails with `unavailable` and logs the blob's hash."""
     name = harness.store.put_blob(b"\xff" + some(2 * MIB + 4))
     harness.store.get_blob(name)
-    spoil(harness, SPOILED[damage])
+    corrupt(harness, SPOILED[damage])
 
     with caplog.at_level(logging.CRITICAL, "tessera"):
         refused(harness, "unavailable", harness.store.get_blob, name)
@@ -284,7 +284,7 @@ def test_storing_again_repairs_a_damaged_blob(
     """Storing the bytes again replaces a damaged blob; the damaged chunks are swept by the next reap."""
     data = b"\xff" + some(2 * MIB + 4)
     name = harness.store.put_blob(data)
-    spoil(harness, SPOILED[damage])
+    corrupt(harness, SPOILED[damage])
 
     assert harness.store.put_blob(given(data)) == name
     assert harness.store.get_blob(name) == data

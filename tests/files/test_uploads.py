@@ -55,7 +55,7 @@ def left(harness: StoreHarness) -> tuple[int, int]:
     return len(tables["uploads"]), len(tables["chunks"])
 
 
-def begun(harness: StoreHarness, chunks: int) -> Iterator[int]:
+def unpublished_upload(harness: StoreHarness, chunks: int) -> Iterator[int]:
     """Return an upload that has staged all its chunks but is not published yet."""
     put = staged(harness, chunks)
     for taken in put:
@@ -66,7 +66,7 @@ def begun(harness: StoreHarness, chunks: int) -> Iterator[int]:
 
 def test_an_abandoned_put_is_swept_after_an_hour(harness: StoreHarness) -> None:
     """Abandoned chunks are kept for an hour, then deleted in batches without counting as reaped."""
-    begun(harness, 10)
+    unpublished_upload(harness, 10)
     harness.world.pass_seconds(UPLOAD_SECONDS - 0.000001)
     harness.store.reap()
     assert left(harness) == (1, 10)
@@ -109,7 +109,7 @@ def test_swept_upload_cannot_continue(harness: StoreHarness, ended: bool) -> Non
 
 def test_partly_swept_upload_cannot_be_published(harness: StoreHarness) -> None:
     """Once a sweep has deleted some chunks of an upload, its put is refused though others are still there."""
-    put = begun(harness, 8)
+    put = unpublished_upload(harness, 8)
     harness.world.pass_seconds(UPLOAD_SECONDS)
     harness.store._transport._engine.submit(lambda tx, runtime: sweep(tx, runtime)).result()
     assert left(harness) == (1, 4)
@@ -121,7 +121,7 @@ def test_partly_swept_upload_cannot_be_published(harness: StoreHarness) -> None:
 
 def test_concurrent_identical_uploads_create_one_blob(harness: StoreHarness) -> None:
     """Two interleaved uploads of the same content create one blob, and the second upload is swept."""
-    first, second = begun(harness, 2), begun(harness, 2)
+    first, second = unpublished_upload(harness, 2), unpublished_upload(harness, 2)
     list(first)
     list(second)
 
@@ -137,7 +137,7 @@ def test_concurrent_repairs_replace_the_blob_once(harness: StoreHarness) -> None
     name = harness.store.put_blob(data)
     engine = harness.store._transport._engine
     engine._writer.connection.execute("update chunks set bytes = zeroblob(1048576) where chunk = 1")
-    first, second = begun(harness, 2), begun(harness, 2)
+    first, second = unpublished_upload(harness, 2), unpublished_upload(harness, 2)
     list(first)
     list(second)
 

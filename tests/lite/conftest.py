@@ -13,18 +13,18 @@ from tests.lite.on_network import log_of
 
 
 @pytest.fixture(scope="module")
-def beside() -> Iterator[Network]:
+def shared_network() -> Iterator[Network]:
     """The stand-in network, shared between tests."""
     with running() as network:
         yield network
 
 
 @pytest.fixture
-def network(beside: Network) -> Iterator[Network]:
+def network(shared_network: Network) -> Iterator[Network]:
     """The stand-in network with all faults cleared."""
-    beside.behave()
-    yield beside
-    beside.behave()
+    shared_network.behave()
+    yield shared_network
+    shared_network.behave()
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from tessera.lite.hedera_network import Network as Nodes
 from tessera.storage.operations import Answer, Operation
 from tessera.testing import World
 from tests.lite.hedera_stand_in import ACCOUNT, Network
-from tests.lite.workspace_helpers import furnish
+from tests.lite.workspace_helpers import set_up_workspace
 
 
 def log_of(network: Network, world: World, **more: Any) -> HederaLog:
@@ -67,7 +67,7 @@ def store_on(
     settings(network, folder, monkeypatch)
     monkeypatch.setattr("tessera.lite.claim_next.CLAIM_POLLS_MAX", 5)  # looks at a mirror that is behind
     with tessera.open(str(folder / "store.db"), runtime=world.runtime()) as store:
-        furnish(store, topic_id=store.make_topic())
+        set_up_workspace(store, topic_id=store.make_topic())
         yield store
         assert store.counts(recount=True).agree
 

@@ -17,18 +17,18 @@ from tests.lite.workspace_helpers import (
     assert_sound,
     claims,
     fresh,
-    furnish,
     messages,
     next_of,
     one_of,
     put,
+    set_up_workspace,
     won,
 )
 
 
 def test_eligible_agent_claims_a_task(store: Tessera) -> None:
     """An eligible agent gets the one available task: details, lease and a proof that the log has."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store, required_capabilities=["english"])
     answer = agents_key(store).claim_next("drafts", "agt_ann", "once", [ROLE], 300)
 
@@ -48,7 +48,7 @@ def test_eligible_agent_claims_a_task(store: Tessera) -> None:
 
 def test_won_claim_is_a_lease(store: Tessera, world: World) -> None:
     """A lite lease supports heartbeat, split, park, release and submit. A heartbeat never shortens it."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     agent = agents_key(store)
     first = agent.claim_next("drafts", "agt_ann", "1", lease_seconds=500)
@@ -74,7 +74,7 @@ def test_won_claim_is_a_lease(store: Tessera, world: World) -> None:
 
 def test_no_tasks_without_a_write(store: Tessera) -> None:
     """When no eligible task exists the answer is no_tasks, and the log is not written to."""
-    furnish(store)
+    set_up_workspace(store)
     answer = store.claim_next("drafts", "agt_ann", "once")
     assert answer == NoTasks(agent_id="agt_ann", queue_id="drafts", retry_after_seconds=30)
     assert messages(store) == []
@@ -102,7 +102,7 @@ def test_rejected_without_a_write(
     store: Tessera, agent: dict[str, Any], ask: dict[str, Any], reason: str
 ) -> None:
     """Both kinds of claim give the reason for a rejection, and write nothing to the log."""
-    furnish(store)
+    set_up_workspace(store)
     store.define_queue("plain")
     store.define_role("ws_a", "role_other", "Other")
     task_id = put(store, required_capabilities=["english"])
@@ -120,7 +120,7 @@ def test_rejected_without_a_write(
 
 def test_key_without_the_scope_is_rejected(store: Tessera) -> None:
     """A key without `agent:runtime`, or without the queue or kind, gets only `unauthorized_scope`."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     lacking = Rejected("unauthorized_scope", retryable=False)
     admin = store.as_key(store.issue_key(scopes=["admin"]).key)
@@ -132,7 +132,7 @@ def test_key_without_the_scope_is_rejected(store: Tessera) -> None:
 
 def test_lost_race_tries_the_next_candidate(store: Tessera) -> None:
     """An agent that loses its first candidate wins the second within the same call."""
-    furnish(store)
+    set_up_workspace(store)
     first, second = put(store, priority=1), put(store)
     ann = Steps(store, next_of()).until("append_message")
     assert isinstance(Steps(store, one_of(first)).finish(), Claimed)
@@ -149,7 +149,7 @@ def test_no_more_than_three_candidates(store: Tessera) -> None:
     """After three lost candidates the call returns `no_tasks` with a one-second delay, even if more
     remain.
     """
-    furnish(store)
+    set_up_workspace(store)
     tasks = [put(store, priority=10 - place) for place in range(4)]
     ann = Steps(store, next_of())
     for task_id in tasks[:3]:
@@ -165,7 +165,7 @@ def test_no_more_than_three_candidates(store: Tessera) -> None:
 
 def test_a_direct_claim_may_miss(store: Tessera) -> None:
     """A direct claim that loses, or whose task is unavailable, reports a miss and tries no other task."""
-    furnish(store)
+    set_up_workspace(store)
     task_id, other = put(store), put(store)
     bob = Steps(store, one_of(task_id)).until("append_message")
     assert Steps(store, one_of(task_id, "agt_ann")).finish().task_id == task_id
@@ -180,7 +180,7 @@ def test_a_direct_claim_may_miss(store: Tessera) -> None:
 
 def test_order_of_candidates(store: Tessera, world: World) -> None:
     """Priority first, then age, then id, whatever roles and capabilities the tasks ask for."""
-    furnish(store)
+    set_up_workspace(store)
     store.define_role("ws_a", "role_b", "B")
     store.define_agent("ws_a", "agt_ann", [ROLE, "role_b"], ["english"])
     world.pass_seconds(1)
@@ -194,7 +194,7 @@ def test_order_of_candidates(store: Tessera, world: World) -> None:
 
 def test_requested_roles_narrow_the_choice(store: Tessera) -> None:
     """Requested roles that the agent does not have are ignored."""
-    furnish(store)
+    set_up_workspace(store)
     store.define_role("ws_a", "role_b", "B")
     store.define_agent("ws_a", "agt_ann", [ROLE, "role_b"])
     put(store, priority=9)
@@ -205,7 +205,7 @@ def test_requested_roles_narrow_the_choice(store: Tessera) -> None:
 
 def test_unready_tasks_are_not_candidates(store: Tessera) -> None:
     """Tasks with unfinished dependencies and tasks in a paused queue cannot be claimed."""
-    furnish(store)
+    set_up_workspace(store)
     first = put(store)
     put(store, depends_on=[first])
     store.pause_queue("drafts")
@@ -219,7 +219,7 @@ def test_unready_tasks_are_not_candidates(store: Tessera) -> None:
 
 def test_foreign_dependency_is_reported_by_index(store: Tessera) -> None:
     """A dependency outside the workspace is not found, and the error gives its zero-based index."""
-    furnish(store)
+    set_up_workspace(store)
     store.define_queue("plain")
     first, outside = put(store), store.enqueue(queue="plain", kind="k", brief={})
     with pytest.raises(NotFound, match=r"^depends_on\[1\]: the task does not exist: enqueue it first$"):
@@ -228,7 +228,7 @@ def test_foreign_dependency_is_reported_by_index(store: Tessera) -> None:
 
 def test_lease_duration_precedence(store: Tessera, world: World) -> None:
     """The lease duration comes from the request, or else the role, or else the queue."""
-    furnish(store)
+    set_up_workspace(store)
     store.define_queue("drafts", lease_seconds=700)
     for requested, seconds in ((1, 1), (3_600, 3_600), (None, 700)):
         put(store)
@@ -246,8 +246,8 @@ def test_lease_duration_precedence(store: Tessera, world: World) -> None:
 @pytest.mark.parametrize("workspace_id", ["ws_b", "ws_none"])
 def test_cross_workspace_claims_are_rejected(store: Tessera, workspace_id: str) -> None:
     """Another workspace's queue, agent and task are rejected exactly like missing ones, with no log write."""
-    furnish(store, "ws_a", "drafts", "agt_ann")
-    furnish(store, "ws_b", "letters", "agt_zoe")
+    set_up_workspace(store, "ws_a", "drafts", "agt_ann")
+    set_up_workspace(store, "ws_b", "letters", "agt_zoe")
     theirs = put(store, "ws_b", "letters") if workspace_id == "ws_b" else "task_none"
     queue, agent = ("letters", "agt_zoe") if workspace_id == "ws_b" else ("none", "agt_none")
     put(store)

@@ -15,7 +15,7 @@ from tessera.client import Client
 from tessera.library import Tessera
 from tests.lite.hedera_stand_in import Network
 from tests.lite.on_network import settings
-from tests.lite.workspace_helpers import ROLE, furnish, put
+from tests.lite.workspace_helpers import ROLE, put, set_up_workspace
 
 PATIENCE = 200  # looks at a claim whose proof is to be verified
 
@@ -31,7 +31,7 @@ def served(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     path = str(tmp_path / "store.db")
     command = [sys.executable, "-m", "tessera.cli.main", "serve", "--store", path, "--port", "0"]
     with tessera.open(path) as store:
-        furnish(store, topic_id=store.make_topic())
+        set_up_workspace(store, topic_id=store.make_topic())
         services = [
             subprocess.Popen(
                 command, env=dict(os.environ), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True

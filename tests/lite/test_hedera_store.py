@@ -16,7 +16,7 @@ from tessera.testing import World
 from tests.lite.hedera_stand_in import ACCOUNT, Network
 from tests.lite.log_helpers import message
 from tests.lite.on_network import store_on, topic_of
-from tests.lite.workspace_helpers import ROLE, claims, fresh, furnish, put, won
+from tests.lite.workspace_helpers import ROLE, claims, fresh, put, set_up_workspace, won
 
 
 @pytest.fixture
@@ -151,7 +151,7 @@ def test_incomplete_settings_fail_only_claims(tmp_path: Path, monkeypatch: pytes
         store.make_topic()
     monkeypatch.setenv("TESSERA_LITE_LOG", "hedera")
     with tessera.open(str(tmp_path / "store.db")) as store:
-        furnish(store, topic_id="0.0.77")
+        set_up_workspace(store, topic_id="0.0.77")
         put(store)
         with pytest.raises(InvalidRequest, match="TESSERA_HEDERA_ACCOUNT"):
             won(store)

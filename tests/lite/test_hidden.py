@@ -19,16 +19,16 @@ from tests.lite.workspace_helpers import (
     commitment,
     file_of,
     fresh,
-    furnish,
     messages,
     next_of,
     put,
+    set_up_workspace,
     won,
 )
 
-Ask = Callable[[Tessera, str, str], Any]
+Call = Callable[[Tessera, str, str], Any]
 # Every verb that names a queue or a task, asked as whoever knows nothing of it would.
-ASKS: dict[str, Ask] = {
+ASKS: dict[str, Call] = {
     "enqueue": lambda key, queue, task: key.enqueue(queue=queue, kind="lite", brief={}),
     "enqueue_batch": lambda key, queue, task: key.enqueue_batch(
         [{"queue": queue, "kind": "lite", "brief": {}}]
@@ -59,7 +59,7 @@ ASKS: dict[str, Ask] = {
     "handover": lambda key, queue, task: key.handover(task),
     "note": lambda key, queue, task: key.note("text", task),
     "notes": lambda key, queue, task: key.notes(queue=queue),
-    "ask": lambda key, queue, task: key.ask(task, 1, "why"),
+    "call": lambda key, queue, task: key.call(task, 1, "why"),
     "questions": lambda key, queue, task: key.questions(task),
     "instructions": lambda key, queue, task: key.instructions(queue),
     "claim_next": lambda key, queue, task: key.claim_next(queue, "agt_ann", "once"),
@@ -67,10 +67,10 @@ ASKS: dict[str, Ask] = {
 }
 
 
-def said(ask: Ask, key: Tessera, queue: str, task: str) -> str:
+def response_text(call: Call, key: Tessera, queue: str, task: str) -> str:
     """Return a key's response or error, with the names from its own request removed."""
     try:
-        answer: Any = ask(key, queue, task)
+        answer: Any = call(key, queue, task)
     except TesseraError as refusal:
         answer = refusal.problem()
     if isinstance(answer, list):
@@ -83,30 +83,30 @@ def populated(store: Tessera) -> Tessera:
     """A plain queue, and two workspaces with a leased task each, whose holder has a model job."""
     store.define_queue("plain")
     for name, queue, agent in (("ws_a", "drafts", "agt_ann"), ("ws_b", "letters", "agt_zoe")):
-        furnish(store, name, queue, agent)
+        set_up_workspace(store, name, queue, agent)
         task_id = put(store, name, queue, task_id=f"task_of_{name}")
         won(store, queue, agent)
         store.register_job(task_id, 1, f"job-{task_id}", "m")
     return store
 
 
-@pytest.mark.parametrize("ask", ASKS)
-def test_other_workspaces_appear_not_to_exist(populated: Tessera, ask: str) -> None:
+@pytest.mark.parametrize("call", ASKS)
+def test_other_workspaces_appear_not_to_exist(populated: Tessera, call: str) -> None:
     """To other keys, a workspace's queue and task look exactly like ones that do not exist."""
     plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
     for key in (plain, agents_key(populated, "ws_b")):
-        theirs = said(ASKS[ask], key, "drafts", "task_of_ws_a")
-        assert theirs == said(ASKS[ask], key, "no-such", "task_that_is_not")
+        theirs = response_text(ASKS[call], key, "drafts", "task_of_ws_a")
+        assert theirs == response_text(ASKS[call], key, "no-such", "task_that_is_not")
         assert "not_found" in theirs or "unauthorized_scope" in theirs
 
 
-@pytest.mark.parametrize("ask", ["enqueue", "enqueue_batch", "claim", "claim_queues", "claim_batch"])
-def test_workspace_queue_accepts_only_lite_operations(populated: Tessera, ask: str) -> None:
+@pytest.mark.parametrize("call", ["enqueue", "enqueue_batch", "claim", "claim_queues", "claim_batch"])
+def test_workspace_queue_accepts_only_lite_operations(populated: Tessera, call: str) -> None:
     """A workspace's queue accepts only lite operations, even from keys that can see it."""
     admin = populated.as_key(populated.issue_key(scopes=["admin"]).key)
     populated.define_queue("plain")
     for key in (populated, admin):
-        assert "'forbidden'" in said(ASKS[ask], key, "drafts", "task_of_ws_a")
+        assert "'forbidden'" in response_text(ASKS[call], key, "drafts", "task_of_ws_a")
 
 
 def test_lists_and_counts_are_scoped_to_the_workspace(populated: Tessera) -> None:
@@ -197,7 +197,7 @@ def test_a_requeued_task_is_won_again(populated: Tessera) -> None:
 def test_task_content_never_enters_the_log(store: Tessera) -> None:
     """No title, brief, input, output, id or key appears in the log, the claims or the events."""
     words = [f"word{number}xyz" for number in range(12)]
-    furnish(store, "ws_" + words[0], "q" + words[1], "agt_" + words[2])
+    set_up_workspace(store, "ws_" + words[0], "q" + words[1], "agt_" + words[2])
     ws, queue, agent = "ws_" + words[0], "q" + words[1], "agt_" + words[2]
     store.define_agent(ws, agent, [ROLE], [words[3]])
     task = put(
@@ -225,7 +225,7 @@ def test_equal_ids_look_unrelated(store: Tessera) -> None:
     """Two workspaces with the same ids share no commitment and no topic."""
     found = []
     for name, queue in (("ws_a", "drafts"), ("ws_b", "letters")):
-        furnish(store, name, queue)
+        set_up_workspace(store, name, queue)
         put(store, name, queue)
         won(store, queue)
     first, second = messages(store)
@@ -234,12 +234,12 @@ def test_equal_ids_look_unrelated(store: Tessera) -> None:
         found += [getattr(first, field), getattr(second, field)]
     assert len(set(found)) == 12
     assert commitment(store, "agent", "agt_ann") == first.agent
-    assert commitment(store, "agent", "agt_ann", "ws_b") == two.agent
+    assert commitment(store, "agent", "agt_ann", "ws_b") == second.agent
 
 
 def test_details_come_after_claim_and_proof(store: Tessera) -> None:
     """A task's content is returned only after the claim, lease and proof are stored."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     ann = Steps(store, next_of())
     seen: list[str] = []

@@ -21,11 +21,11 @@ from tests.lite.workspace_helpers import (
     claims,
     file_of,
     fresh,
-    furnish,
     messages,
     next_of,
     one_of,
     put,
+    set_up_workspace,
     won,
 )
 
@@ -35,7 +35,7 @@ ENDED = Rejected("idempotency_conflict", retryable=True, retry_after_seconds=1)
 
 def test_retry_returns_the_same_claim(store: Tessera) -> None:
     """A retry returns the same claim, lease and proof without a new message, but only to the same API key."""
-    furnish(store)
+    set_up_workspace(store)
     put(store), put(store)
     agent = agents_key(store)
     first = agent.claim_next("drafts", "agt_ann", "once")
@@ -48,7 +48,7 @@ def test_retry_returns_the_same_claim(store: Tessera) -> None:
 
 def test_a_key_is_for_one_target(store: Tessera) -> None:
     """Idempotency keys for a queue and for a task are independent."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     first = store.claim_next("drafts", "agt_ann", "once")
     second = put(store)
@@ -58,7 +58,7 @@ def test_a_key_is_for_one_target(store: Tessera) -> None:
 @pytest.mark.parametrize("other", [{"lease_seconds": 60}, {"role_ids": [ROLE]}, {"role_ids": []}])
 def test_key_reuse_with_other_options_conflicts(store: Tessera, other: dict[str, Any]) -> None:
     """Reusing a key with different options is a conflict, whatever the first response was."""
-    furnish(store)
+    set_up_workspace(store)
     assert isinstance(store.claim_next("drafts", "agt_ann", "nothing"), NoTasks)
     assert store.claim_next("drafts", "agt_ann", "nothing", **other) == CONFLICT
     put(store)
@@ -70,7 +70,7 @@ def test_key_reuse_with_other_options_conflicts(store: Tessera, other: dict[str,
 @pytest.mark.parametrize("end", ["submit", "lapse", "release", "cancel"])
 def test_key_reuse_after_the_lease_conflicts(store: Tessera, world: World, end: str) -> None:
     """After the lease has ended, reusing the key is a retryable conflict."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     lease = store.claim_next("drafts", "agt_ann", "once", lease_seconds=60)
     if end == "submit":
@@ -87,7 +87,7 @@ def test_key_reuse_after_the_lease_conflicts(store: Tessera, world: World, end: 
 
 def test_no_tasks_is_replayed_until_its_retry_time(store: Tessera, world: World) -> None:
     """`no_tasks` is replayed until its retry time, even if a task arrives. Other keys can claim the task."""
-    furnish(store)
+    set_up_workspace(store)
     first = store.claim_next("drafts", "agt_ann", "once")
     put(store), put(store)
     assert store.claim_next("drafts", "agt_ann", "once") == first
@@ -100,7 +100,7 @@ def test_no_tasks_is_replayed_until_its_retry_time(store: Tessera, world: World)
 
 def test_rejection_is_replayed_for_a_day(store: Tessera, world: World) -> None:
     """A rejection is replayed for a day, even if the agent has become eligible."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     store.define_agent("ws_a", "agt_ann", [ROLE], active=False)
     inactive = Rejected("inactive_agent", retryable=False)
@@ -114,7 +114,7 @@ def test_rejection_is_replayed_for_a_day(store: Tessera, world: World) -> None:
 
 def test_expired_idempotency_records_are_deleted(store: Tessera, world: World) -> None:
     """Expired idempotency records are deleted, while claims and proofs are kept."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     won(store)
     store.claim_next("drafts", "agt_ann", fresh())
@@ -133,7 +133,7 @@ def test_responses_are_replayed_after_a_restart(tmp_path: Path, world: World) ->
     """Responses are replayed after the store is reopened."""
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
-        furnish(store)
+        set_up_workspace(store)
         put(store)
         first = store.claim_next("drafts", "agt_ann", "won"), store.claim_next("drafts", "agt_bob", "none")
     with tessera.open(path, runtime=world.runtime()) as store:
@@ -145,7 +145,7 @@ def test_responses_are_replayed_after_a_restart(tmp_path: Path, world: World) ->
 @pytest.mark.parametrize("point", ["append_message", "settle_claim"])
 def test_retry_waits_for_the_running_claim(store: Tessera, point: str) -> None:
     """A retry during a running claim waits, sends no second message, and gets the same response."""
-    furnish(store)
+    set_up_workspace(store)
     put(store), put(store)
     first = Steps(store, next_of(key="once")).until(point)
     second = Steps(store, next_of(key="once"))
@@ -159,7 +159,7 @@ def test_retry_waits_for_the_running_claim(store: Tessera, point: str) -> None:
 
 def test_retry_that_waits_too_long_is_rejected(store: Tessera) -> None:
     """A retry that waits too long, or a call that another overtakes, gets a retryable rejection."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     Steps(store, next_of(key="once")).until("append_message").die()
     second = Steps(store, next_of(key="once"))
@@ -169,7 +169,7 @@ def test_retry_that_waits_too_long_is_rejected(store: Tessera) -> None:
 
 def test_other_options_during_a_running_claim_conflict(store: Tessera) -> None:
     """Different options for a key that is in progress are an immediate conflict."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     Steps(store, next_of(key="once")).until("append_message")
     assert store.claim_next("drafts", "agt_ann", "once", lease_seconds=9) == CONFLICT
@@ -179,7 +179,7 @@ def test_overtaken_call_wins_nothing(store: Tessera, world: World) -> None:
     """A stalled call wins nothing after another call has taken over its key, so a key never has two
     leases.
     """
-    furnish(store)
+    set_up_workspace(store)
     first, second = put(store, priority=1), put(store)
     slow = Steps(store, next_of(key="once")).until("append_message")
     Steps(store, one_of(first)).finish()

@@ -10,7 +10,7 @@ import pytest
 
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.library import Tessera
-from tests.lite.workspace_helpers import SECRETS, agents_key, fresh, furnish, put, won
+from tests.lite.workspace_helpers import SECRETS, agents_key, fresh, put, set_up_workspace, won
 
 WORDS = "polish seventeen brass lanterns"  # what the work is, in either form
 
@@ -19,7 +19,7 @@ WORDS = "polish seventeen brass lanterns"  # what the work is, in either form
 def populated(store: Tessera) -> Tessera:
     """A store with two similar dead tasks, one of them in a workspace."""
     store.define_queue("plain", max_attempts=1)
-    furnish(store)
+    set_up_workspace(store)
     store.define_queue("drafts", max_attempts=1)
     brief = {"title": WORDS, "brief": WORDS}
     store.enqueue(queue="plain", kind="k", brief=brief, task_id="open")
@@ -55,7 +55,7 @@ LOOKS: dict[str, Callable[[Tessera, str, str], Any]] = {
 @pytest.mark.parametrize("query", LOOKS)
 def test_foreign_data_looks_like_missing_data(populated: Tessera, query: str) -> None:
     """Requests for another workspace's data get exactly the same errors as requests for missing data."""
-    furnish(populated, "ws_b", "letters")
+    set_up_workspace(populated, "ws_b", "letters")
     topic = populated.workspace("ws_a").roles[0].topic_id
     for key in (populated.as_key(populated.issue_key(scopes=["store"]).key), agents_key(populated, "ws_b")):
         errors = []

@@ -19,10 +19,10 @@ from tests.lite.workspace_helpers import (
     claims,
     file_of,
     fresh,
-    furnish,
     next_of,
     one_of,
     put,
+    set_up_workspace,
 )
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
@@ -44,7 +44,7 @@ class Claims(RuleBasedStateMachine):
         self.world = World()
         self._opened = temporary_store(self.world)
         self.store = self._opened.__enter__()
-        furnish(self.store, "ws_a", "drafts", "agt_ann", "agt_bob", "agt_cem")
+        set_up_workspace(self.store, "ws_a", "drafts", "agt_ann", "agt_bob", "agt_cem")
         self.calls: list[Steps] = []
         self.leases: dict[tuple[str, int], str] = {}  # (task, token) -> the claim that was told of it
 
@@ -54,20 +54,20 @@ class Claims(RuleBasedStateMachine):
         put(self.store, priority=priority)
 
     @rule(agent=AGENTS, seconds=st.sampled_from([5, 600]))
-    def asks(self, agent: str, seconds: int) -> None:
+    def claim_next(self, agent: str, seconds: int) -> None:
         """Start a claim for the next task."""
         self.calls.append(Steps(self.store, next_of(agent, key=fresh(), lease_seconds=seconds)))
 
     @precondition(lambda self: self.store.tasks().tasks)
     @rule(agent=AGENTS, data=st.data())
-    def asks_for_one(self, agent: str, data: Any) -> None:
+    def claim_directly(self, agent: str, data: Any) -> None:
         """Start a claim for a specific task."""
         task = data.draw(st.sampled_from([task.task_id for task in self.store.tasks().tasks]))
         self.calls.append(Steps(self.store, one_of(task, agent)))
 
     @precondition(lambda self: self.calls)
     @rule(data=st.data(), steps=st.integers(1, 4))
-    def goes_on(self, data: Any, steps: int) -> None:
+    def advance(self, data: Any, steps: int) -> None:
         """Advance a claim by a few steps."""
         call = data.draw(st.sampled_from(self.calls))
         for _ in range(steps):
@@ -77,7 +77,7 @@ class Claims(RuleBasedStateMachine):
 
     @precondition(lambda self: self.calls)
     @rule(data=st.data())
-    def dies(self, data: Any) -> None:
+    def crash(self, data: Any) -> None:
         """Abandon a claim, as if its process had crashed."""
         call = data.draw(st.sampled_from(self.calls))
         call.die()
@@ -148,7 +148,7 @@ def test_no_interleaving_shares_a_lease() -> None:
 def test_one_of_several_reservations_wins(rivals: int) -> None:
     """Of several agents that reserved the same task, exactly one wins, in any order of settling."""
     with temporary_store(World()) as store:
-        furnish(store)
+        set_up_workspace(store)
         task_id = put(store)
         calls = [Steps(store, one_of(task_id, "agt_ann", fresh())) for _ in range(rivals)]
         for call in calls:

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import tessera
 from tessera.lite.models import Claimed, Missed, NoTasks, Rejected
-from tests.lite.workspace_helpers import ROLE, agents_key, claims, fresh, furnish, put
+from tests.lite.workspace_helpers import ROLE, agents_key, claims, fresh, put, set_up_workspace
 
 TASKS, NODES, AGENTS = 24, 2, 3
 
@@ -14,8 +14,8 @@ TASKS, NODES, AGENTS = 24, 2, 3
 def test_postgres_matches_sqlite(dsn: str) -> None:
     """A claim is won, repeated, refused and hidden on PostgreSQL as on SQLite."""
     with tessera.open(dsn) as store:
-        furnish(store)
-        furnish(store, "ws_b", "letters")
+        set_up_workspace(store)
+        set_up_workspace(store, "ws_b", "letters")
         task_id = put(store, required_capabilities=["english"])
         agent = agents_key(store)
         won = agent.claim_next("drafts", "agt_ann", "once")
@@ -44,7 +44,7 @@ def test_nodes_race(dsn: str) -> None:
     are the log's.
     """
     with tessera.open(dsn) as first, tessera.open(dsn) as two:
-        furnish(first, "ws_a", "drafts", *(f"agt_{n}" for n in range(NODES * AGENTS)))
+        set_up_workspace(first, "ws_a", "drafts", *(f"agt_{n}" for n in range(NODES * AGENTS)))
         for number in range(TASKS):
             put(first, title=f"number {number}")
 

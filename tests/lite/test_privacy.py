@@ -63,7 +63,7 @@ def populated() -> Iterator[Tessera]:
         yield store
 
 
-def told_everything(store: Tessera, secret: dict[str, str]) -> str:
+def topic_after_secret_work(store: Tessera, secret: dict[str, str]) -> str:
     """Fill a workspace's fields with secrets, claim and submit a task, and return the topic."""
     number = next(_numbers)
     ws, role, agent = (
@@ -103,7 +103,7 @@ def forms(word: str) -> set[bytes]:
 @settings(max_examples=8, deadline=None, phases=[Phase.generate])
 def test_nothing_of_any_field_is_in_the_log(populated: Tessera, secret: dict[str, str]) -> None:
     """No secret, and no eight-character part of one, appears in the log in any encoding."""
-    topic = told_everything(populated, secret)
+    topic = topic_after_secret_work(populated, secret)
     with closing(file_of(populated)) as file:
         stored: list[Any] = file.execute(
             "select message, payer from topic_messages natural join topics where topic_id = ?", (topic,)

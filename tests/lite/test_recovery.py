@@ -23,12 +23,12 @@ from tests.lite.workspace_helpers import (
     file_of,
     finish,
     fresh,
-    furnish,
     log_rows,
     messages,
     next_of,
     one_of,
     put,
+    set_up_workspace,
     won,
 )
 
@@ -43,7 +43,7 @@ def recovered(store: Tessera) -> tuple[int, int, int]:
 
 def test_claim_interrupted_before_its_message_is_voided(store: Tessera, world: World) -> None:
     """A claim whose message never arrived is voided, and the task can be claimed under a new token."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     Steps(store, next_of(key="once")).until("append_message").die()
     assert recovered(store) == (0, 0, 0)
@@ -61,7 +61,7 @@ def test_claim_interrupted_before_its_message_is_voided(store: Tessera, world: W
 
 def test_interrupted_winner_gets_its_lease(store: Tessera, world: World) -> None:
     """Recovery gives a winning claim its lease, which the agent retrieves with the same idempotency key."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     agent = agents_key(store)
     left = Steps(store, next_of(key="once")).until("settle_claim")
@@ -77,7 +77,7 @@ def test_interrupted_winner_gets_its_lease(store: Tessera, world: World) -> None
 
 def test_interrupted_loser_is_missed(store: Tessera, world: World) -> None:
     """A claim whose message came second is missed, and takes nothing from the winner."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     left = Steps(store, next_of()).until("append_message")
     assert isinstance(Steps(store, one_of(task_id)).finish(), Claimed)
@@ -93,7 +93,7 @@ def test_rival_waits_for_an_interrupted_winner(store: Tessera, world: World) -> 
     """While an interrupted winner is unsettled, no agent gets the task. A rival can win it after the
     lease.
     """
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     Steps(store, next_of("agt_ann", lease_seconds=60)).until("settle_claim").die()
     assert store.claim_next("drafts", "agt_bob", fresh()) == NoTasks("agt_bob", "drafts", 1)
@@ -107,7 +107,7 @@ def test_rival_waits_for_an_interrupted_winner(store: Tessera, world: World) -> 
 
 def test_message_after_recovery_never_wins(store: Tessera, world: World) -> None:
     """A message sent after its claim was voided never wins."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     slow = Steps(store, next_of(key="slow")).until("append_message")
     world.pass_seconds(LATER)
@@ -122,7 +122,7 @@ def test_message_after_recovery_never_wins(store: Tessera, world: World) -> None
 
 def test_slow_process_gets_its_recovered_win(store: Tessera, world: World) -> None:
     """A process that resumes after recovery settled its claim gets that same win."""
-    furnish(store)
+    set_up_workspace(store)
     put(store), put(store)
     slow = Steps(store, next_of(key="slow")).until("settle_claim")
     world.pass_seconds(LATER)
@@ -150,7 +150,7 @@ def test_disabled_winner_gets_no_lease(
     store: Tessera, world: World, happens: Callable[[Tessera], None]
 ) -> None:
     """A winner whose key, agent or queue was disabled gets no lease, and a new contest opens."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     key = store.issue_key(scopes=["agent:runtime"], workspace_id="ws_a").key
     caller = store.as_key(key)._transport._caller()
@@ -173,7 +173,7 @@ def test_disabled_winner_gets_no_lease(
 @pytest.mark.parametrize("point", ["append_message", "settle_claim"])
 def test_cancelled_task_is_skipped(store: Tessera, point: str) -> None:
     """If a task is cancelled between reserve and settle, the call continues with the next task."""
-    furnish(store)
+    set_up_workspace(store)
     first, second = put(store, priority=1), put(store)
     ann = Steps(store, next_of()).until(point)
     store.cancel(first, "no more")
@@ -184,7 +184,7 @@ def test_cancelled_task_is_skipped(store: Tessera, point: str) -> None:
 
 def test_lease_expiry_opens_a_new_contest(store: Tessera, world: World) -> None:
     """After a lease expires, the next claim is decided under a new token and ignores old messages."""
-    furnish(store)
+    set_up_workspace(store)
     task_id = put(store)
     first = won(store, lease_seconds=10)
     world.pass_seconds(10)
@@ -198,7 +198,7 @@ def test_lease_expiry_opens_a_new_contest(store: Tessera, world: World) -> None:
 
 def test_foreign_and_repeated_messages(store: Tessera, world: World) -> None:
     """Copied and forged messages do not affect recovery, which uses each claim's own first message."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     ann = Steps(store, next_of(key="once")).until("append_message")
     store_log, topic = LocalLog(), next(claims(store)).topic_id
@@ -215,7 +215,7 @@ def test_foreign_and_repeated_messages(store: Tessera, world: World) -> None:
 
 def test_role_that_excludes_the_payer_fails_the_claim(store: Tessera) -> None:
     """If the role's accounts exclude the store's payer, the claim fails without sending a message."""
-    furnish(store, accounts=["0.0.7"])
+    set_up_workspace(store, accounts=["0.0.7"])
     task_id = put(store)
     with pytest.raises(Unavailable, match="do not include this store's payer account"):
         store.claim_next("drafts", "agt_ann", "once")
@@ -229,7 +229,7 @@ def test_role_that_excludes_the_payer_fails_the_claim(store: Tessera) -> None:
 
 def test_damaged_brief_is_dead_lettered(store: Tessera, world: World) -> None:
     """A task with a damaged brief is dead-lettered, and the claim continues with the next task."""
-    furnish(store)
+    set_up_workspace(store)
     first, second = put(store, priority=1), put(store)
     with closing(file_of(store)) as file:
         (serial,) = file.execute("select serial from tasks where task_id = ?", (first,)).fetchone()
@@ -246,7 +246,7 @@ def _reserved(store: Tessera) -> Iterator[str]:
 
 def test_claim_survives_a_transient_read_failure(store: Tessera) -> None:
     """A claim in a long contest still wins if reading the contest's messages fails at first."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     ann = Steps(store, next_of()).until("append_message")
     topic = store.workspace("ws_a").roles[0].topic_id

@@ -52,9 +52,9 @@ MESSAGES = [
 LONG = rows(MESSAGES)
 
 
-def said(verifier: str, folder: Path, topic: Rows, *more: str) -> tuple[int, str]:
+def run_verifier(verifier: str, directory: Path, topic: Rows, *more: str) -> tuple[int, str]:
     """Run a verifier on a topic and return its exit code and output."""
-    path = folder / "rows.jsonl"
+    path = directory / "rows.jsonl"
     path.write_bytes(b"\n".join(msgspec.json.encode(row) for row in topic))
     ran = subprocess.run(
         [*COMMANDS[verifier], str(path), *more], capture_output=True, text=True, timeout=60, check=False
@@ -96,7 +96,7 @@ def claims_of(topic: Rows) -> list[dict[str, Any]]:
 @pytest.mark.parametrize("verifier", COMMANDS)
 def test_verifiers_find_the_winners(verifier: str, tmp_path: Path) -> None:
     """Each verifier finds the same winners as Tessera in a topic with many invalid messages."""
-    code, text = said(verifier, tmp_path, LONG, "--payer", PAYER)
+    code, text = run_verifier(verifier, tmp_path, LONG, "--payer", PAYER)
     won = winners(LONG, {PAYER}).values()
 
     assert code == 0
@@ -131,10 +131,12 @@ def test_foreign_and_chunked_rows_win_nothing(verifier: str, tmp_path: Path) -> 
     topic = rows([message(), message(claim_id="clm_00000002")])
     chunked = [changed(topic[0], chunk_info=ChunkInfo(number=1, total=2)), topic[1]]
 
-    assert "clm_00000002 won" in said(verifier, tmp_path, chunked, "--payer", PAYER)[1]
+    assert "clm_00000002 won" in run_verifier(verifier, tmp_path, chunked, "--payer", PAYER)[1]
     mixed = rows([message(), message(claim_id="clm_00000002")], payers=["0.0.7", PAYER])
-    assert "clm_00000002 won" in said(verifier, tmp_path, mixed, "--payer", PAYER)[1]
-    assert "clm_00000001 won" in said(verifier, tmp_path, mixed, "--payer", PAYER, "--payer", "0.0.7")[1]
+    assert "clm_00000002 won" in run_verifier(verifier, tmp_path, mixed, "--payer", PAYER)[1]
+    assert (
+        "clm_00000001 won" in run_verifier(verifier, tmp_path, mixed, "--payer", PAYER, "--payer", "0.0.7")[1]
+    )
 
 
 FLIPPED = bytes([LONG[4].message[0] ^ 1]) + LONG[4].message[1:]
@@ -160,7 +162,7 @@ def test_verifiers_report_the_broken_row(
 ) -> None:
     """Each names the row at which a topic breaks, as the product does, and ends with 1."""
     topic = change(LONG)
-    code, text = said(verifier, tmp_path, topic)
+    code, text = run_verifier(verifier, tmp_path, topic)
     found = Chain(TOPIC).follow(topic)
 
     assert found is not None
@@ -185,7 +187,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
 
     def verdict(changed_claims: list[dict[str, Any]], *more: str) -> str:
         claims.write_text(json.dumps({"claims": changed_claims, "next": None}))
-        return said(verifier, tmp_path, topic, *(more or files))[1].splitlines()[-1]
+        return run_verifier(verifier, tmp_path, topic, *(more or files))[1].splitlines()[-1]
 
     assert len(listed) == 3
     assert verdict(listed) == "2 contests, 3 claims compared, ids checked"
@@ -217,7 +219,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
     under_way = {**listed[0], "state": "reserved", "proof": None}
     assert "FAILED row 1: clm_00000001 won, but it is reserved" in verdict([under_way, *listed[1:]])
     claims.write_text(json.dumps({"claims": [{**listed[0], "state": "void"}, *listed[1:]]}))
-    code, text = said(verifier, tmp_path, topic, *files)
+    code, text = run_verifier(verifier, tmp_path, topic, *files)
     assert (code, text.splitlines()[2].partition(", ")[2]) == (0, "void: it got no lease")
     assert IDS["claim_id"] == listed[0]["claim_id"]
 
@@ -237,18 +239,18 @@ def test_late_message_is_valid_unless_it_won(verifier: str, tmp_path: Path) -> N
     for state, code in (("missed", 0), ("void", 0), ("claimed", 1)):
         listed[1]["state"] = state
         (tmp_path / "claims").write_text(json.dumps({"claims": listed}))
-        assert said(verifier, tmp_path, late, "--claims", str(tmp_path / "claims"))[0] == code
+        assert run_verifier(verifier, tmp_path, late, "--claims", str(tmp_path / "claims"))[0] == code
 
 
 @pytest.mark.parametrize("verifier", COMMANDS)
 def test_saved_hash_detects_truncation(verifier: str, tmp_path: Path) -> None:
     """Each verifier prints the last running hash, finds a saved hash later, and detects truncation."""
-    text = said(verifier, tmp_path, LONG[:9])[1].splitlines()[1]
+    text = run_verifier(verifier, tmp_path, LONG[:9])[1].splitlines()[1]
     kept = text.removeprefix("last running hash ")
 
-    code, longer = said(verifier, tmp_path, LONG, "--last-hash", kept)
+    code, longer = run_verifier(verifier, tmp_path, LONG, "--last-hash", kept)
     assert (code, longer.splitlines()[2]) == (0, "row 9 has the saved hash")
-    code, shorter = said(verifier, tmp_path, LONG[:8], "--last-hash", kept)
+    code, shorter = run_verifier(verifier, tmp_path, LONG[:8], "--last-hash", kept)
     assert (code, shorter.splitlines()[-1]) == (
         1,
         "FAILED row 9: no row has the saved hash: rows are missing at the end",

@@ -10,14 +10,23 @@ from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unavailab
 from tessera.library import Tessera
 from tessera.lite.models import TopicVerified
 from tessera.testing import World
-from tests.lite.workspace_helpers import Steps, agents_key, claims, file_of, furnish, next_of, put, won
+from tests.lite.workspace_helpers import (
+    Steps,
+    agents_key,
+    claims,
+    file_of,
+    next_of,
+    put,
+    set_up_workspace,
+    won,
+)
 
 
 @pytest.fixture
 def populated(store: Tessera, world: World) -> Tessera:
     """A store of two workspaces: five claims won, one missed, one lapsed and won again, one void."""
-    furnish(store)
-    furnish(store, "ws_b", "letters")
+    set_up_workspace(store)
+    set_up_workspace(store, "ws_b", "letters")
     for _ in range(4):
         put(store)
     put(store, "ws_b", "letters")
@@ -41,7 +50,7 @@ def verdict(store: Tessera, workspace_id: str = "ws_a") -> TopicVerified:
     return found
 
 
-def spoil(store: Tessera, *statements: str) -> None:
+def corrupt(store: Tessera, *statements: str) -> None:
     """Modify the database directly, in the first workspace's topic."""
     topic = next(role.topic_id for role in store.workspace("ws_a").roles)
     with closing(file_of(store)) as file:
@@ -104,7 +113,7 @@ ROW = "update topic_messages set {} where topic = $topic and sequence_number = {
 )  # fmt: skip
 def test_changed_log_row_is_reported(populated: Tessera, changes: tuple[str, ...], expected: str) -> None:
     """A flipped bit, a row that is gone and two that are swapped: the first wrong row is named."""
-    spoil(populated, *changes)
+    corrupt(populated, *changes)
 
     assert expected in (verdict(populated).finding or "")
     assert verdict(populated, "ws_b").finding is None
@@ -135,7 +144,7 @@ CLAIM = "update claims set {} where sequence_number = {} and workspace_id = 'ws_
 )  # fmt: skip
 def test_changed_claim_is_reported(populated: Tessera, change: str, expected: str) -> None:
     """A change to a stored claim's state, ids or proof is reported with the claim's id."""
-    spoil(populated, change)
+    corrupt(populated, change)
     finding = verdict(populated).finding or ""
 
     assert expected in finding
@@ -165,7 +174,7 @@ GONE = "claims where topic_id = (select topic_id from topics where topic = $topi
 def test_truncated_topic_is_detected(populated: Tessera, changes: tuple[str, ...], expected: str) -> None:
     """Rows deleted from a topic's end are detected by its head, also by the store's own `verify`."""
     assert populated.verify().ok
-    spoil(populated, *changes)
+    corrupt(populated, *changes)
 
     assert expected in (verdict(populated).finding or "")
     (found,) = [finding for finding in populated.verify().findings if finding.check == "topics"]
@@ -217,7 +226,7 @@ def test_only_the_owner_may_verify(populated: Tessera) -> None:
 def test_multiple_pages_are_read(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
     """A topic of many pages is followed to its end."""
     monkeypatch.setattr("tessera.lite.verify_topics.PAGE_MAX", 3)
-    furnish(store)
+    set_up_workspace(store)
     for _ in range(7):
         put(store)
         won(store)

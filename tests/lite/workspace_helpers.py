@@ -23,7 +23,7 @@ SECRETS = ("the title", "the brief of it", "what it starts from")
 _numbers = count(1)
 
 
-def furnish(
+def set_up_workspace(
     store: Tessera, workspace_id: str = "ws_a", queue: str = "drafts", *agents: str, **role: Any
 ) -> None:
     """Define a workspace with a queue, a role and agents, by default `agt_ann` and `agt_bob`."""

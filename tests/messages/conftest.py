@@ -10,7 +10,7 @@ import pytest
 from tessera import messages
 from tessera.messages import Mail
 from tessera.testing import World
-from tests.messages.ground import ALICE, BOB, CAROL, Sent
+from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles
 
 
 @pytest.fixture(autouse=True)
@@ -42,12 +42,12 @@ def mail(catalog: Path, world: World) -> Iterator[Mail]:
 
 
 @pytest.fixture
-def alice(mail: Mail, catalog: Path) -> Sent:
+def alice(mail: Mail, catalog: Path) -> AgentFiles:
     """Provide direct access to Alice's files."""
-    return Sent(catalog, ALICE)
+    return AgentFiles(catalog, ALICE)
 
 
 @pytest.fixture
-def bob(mail: Mail, catalog: Path) -> Sent:
+def bob(mail: Mail, catalog: Path) -> AgentFiles:
     """Provide direct access to Bob's files."""
-    return Sent(catalog, BOB)
+    return AgentFiles(catalog, BOB)

@@ -13,7 +13,7 @@ from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import real_runtime
 from tessera.messages import AgentId, Mail
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged
-from tests.messages.ground import ALICE, BOB, CAROL, Sent, snapshot
+from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, snapshot
 
 
 def declare(catalog: Path, place: str, **declaration: object) -> None:
@@ -81,7 +81,7 @@ def test_conflicting_adds_and_moves_are_rejected(mail: Mail) -> None:
         mail.move_agent(CAROL, "h.back")
 
 
-def test_a_move_and_a_retirement_keep_id_and_mail(mail: Mail, alice: Sent) -> None:
+def test_a_move_and_a_retirement_keep_id_and_mail(mail: Mail, alice: AgentFiles) -> None:
     """The id, directory, mail and history are kept, and the old address is freed immediately."""
     before = mail.find(ALICE)
     mail.send(ALICE, BOB, "hello")

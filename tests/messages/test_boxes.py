@@ -10,12 +10,12 @@ from tessera.core.errors import InvalidState, NotFound
 from tessera.messages import AgentId, Mail
 from tessera.messages.errors import LedgerDamaged, MessageCollision
 from tessera.testing import World
-from tests.messages.ground import ALICE, BOB, CAROL, Sent, snapshot
+from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, snapshot
 
 FOREIGN = "1700000000000-aaaaaa.md"
 
 
-def test_inbox_listing_and_filters(mail: Mail, bob: Sent, world: World) -> None:
+def test_inbox_listing_and_filters(mail: Mail, bob: AgentFiles, world: World) -> None:
     """Messages are sorted by filename and filters are exact. Other files and directories are ignored."""
     first = mail.send(ALICE, BOB, "one")
     world.pass_seconds(1)
@@ -44,7 +44,7 @@ def test_sender_filter_follows_a_moved_sender(mail: Mail, world: World) -> None:
     assert [row.filename for row in mail.ls(BOB, from_=ALICE)] == [first]
 
 
-def test_archiving_is_idempotent(mail: Mail, bob: Sent) -> None:
+def test_archiving_is_idempotent(mail: Mail, bob: AgentFiles) -> None:
     """A message moves once, and the archived copy hides a duplicate that reappears in the inbox."""
     first = mail.send(ALICE, BOB, "one")
     content = bob.box("inbox", first).read_bytes()
@@ -61,7 +61,7 @@ def test_archiving_is_idempotent(mail: Mail, bob: Sent) -> None:
     assert bob.inbox() == []
 
 
-def test_archiving_never_overwrites(mail: Mail, bob: Sent) -> None:
+def test_archiving_never_overwrites(mail: Mail, bob: AgentFiles) -> None:
     """A different file with the same name in the archive is a collision, and both files stay."""
     first = mail.send(ALICE, BOB, "one")
     bob.box("archive", first).write_bytes(b"other")
@@ -83,7 +83,7 @@ def test_unknown_messages_are_not_found(mail: Mail, name: str) -> None:
         mail.reply(BOB, name, "x")
 
 
-def test_read_checks_inbox_then_archive(mail: Mail, bob: Sent) -> None:
+def test_read_checks_inbox_then_archive(mail: Mail, bob: AgentFiles) -> None:
     """A message is read from either mailbox, and reading does not move it."""
     first = mail.send(ALICE, BOB, "one", subject="s", tags=["a"])
     read = mail.read(BOB, first)
@@ -96,7 +96,7 @@ def test_read_checks_inbox_then_archive(mail: Mail, bob: Sent) -> None:
     assert mail.read(BOB, first) == mail.read(BOB, first, archive=True) == read
 
 
-def test_non_utf8_message_is_reported(mail: Mail, bob: Sent) -> None:
+def test_non_utf8_message_is_reported(mail: Mail, bob: AgentFiles) -> None:
     """The error names the file, which can still be archived."""
     bob.box("inbox", FOREIGN).write_bytes(b"\xff")
     with pytest.raises(LedgerDamaged, match=rf"{FOREIGN} is not UTF-8"):
@@ -129,7 +129,7 @@ def test_reply_goes_to_the_sender_id(mail: Mail) -> None:
     [("RE: x", "RE: x"), ("Re:x", "Re:x"), ("  re: x", "re: x"), ("", "re:"), ("éé", "re: éé"),
      ("a\x1b[2Jb", "re: a [2Jb"), ("x" * 2_000, "re: " + "x" * 996)],
 )  # fmt: skip
-def test_reply_subject_is_sanitised(mail: Mail, bob: Sent, subject: str, expected: str) -> None:
+def test_reply_subject_is_sanitised(mail: Mail, bob: AgentFiles, subject: str, expected: str) -> None:
     """The subject gets one `re:` prefix and is made safe for a header."""
     author = mail.find(ALICE).agent.id
     bob.box("inbox", FOREIGN).write_text(f"---\nfrom: x\nfrom-id: {author}\nsubject: {subject}\n---\nx\n")
@@ -138,7 +138,7 @@ def test_reply_subject_is_sanitised(mail: Mail, bob: Sent, subject: str, expecte
     assert mail.read(ALICE, name).row.subject == expected
 
 
-def test_reply_to_a_missing_sender_is_rejected(mail: Mail, bob: Sent) -> None:
+def test_reply_to_a_missing_sender_is_rejected(mail: Mail, bob: AgentFiles) -> None:
     """A reply to a retired or unknown sender fails, with no fallback to the address."""
     first = mail.send(CAROL, BOB, "one")
     mail.retire_agent(CAROL)
@@ -175,7 +175,7 @@ def test_thread_is_found_from_any_message(mail: Mail, world: World) -> None:
         assert thread.unreadable == []
 
 
-def test_reply_cycle_terminates(mail: Mail, bob: Sent) -> None:
+def test_reply_cycle_terminates(mail: Mail, bob: AgentFiles) -> None:
     """Messages that reply to each other in a cycle are each listed once."""
     other = FOREIGN.replace("aaaaaa", "bbbbbb")
     bob.box("inbox", FOREIGN).write_text(f"---\nin-reply-to: {other}\n---\nx")
@@ -187,7 +187,7 @@ def test_reply_cycle_terminates(mail: Mail, bob: Sent) -> None:
 def test_thread_reports_unreadable_mailboxes(mail: Mail, catalog: Path) -> None:
     """Mailboxes that cannot be read are listed instead of being skipped silently."""
     first = mail.send(ALICE, BOB, "one")
-    Sent(catalog, CAROL).box("inbox", FOREIGN).write_bytes(b"\xff")
+    AgentFiles(catalog, CAROL).box("inbox", FOREIGN).write_bytes(b"\xff")
     box = catalog / "agents/h/alice/resources/archive"
     box.rmdir()
     box.write_bytes(b"")

@@ -21,8 +21,8 @@ from tessera.messages import Mail, directories
 from tessera.messages.address_book import owner_tag
 from tessera.messages.json_rows import Partial, Since, Unavailable
 from tessera.testing import DEATH, World
-from tests.messages.ground import ALICE, BOB, Sent, run
-from tests.messages.noted import Death, Noted
+from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, run
+from tests.messages.fake_os import RecordingOs, SimulatedCrash
 
 PUBLISH_POINTS = [point for (_, after), point in PUBLICATION.items() if after != "abandoned"]
 POINTS = ["message.coverage", *PUBLISH_POINTS]
@@ -35,7 +35,7 @@ LONG = "TESSERA_LONG" in os.environ
 @pytest.mark.parametrize("keyed", [True, False], ids=["keyed", "unkeyed"])
 @pytest.mark.parametrize("point", POINTS)
 def test_retry_after_a_crash_at_each_point(
-    mail: Mail, catalog: Path, alice: Sent, bob: Sent, point: str, keyed: bool
+    mail: Mail, catalog: Path, alice: AgentFiles, bob: AgentFiles, point: str, keyed: bool
 ) -> None:
     """Reads report partial coverage after the crash, and a retry completes the original message.
 
@@ -62,13 +62,13 @@ def test_retry_after_a_crash_at_each_point(
     assert [report.ok for report in mail.verify(ALICE)] == [True]
 
 
-def mortal(world: World, point: str) -> Runtime:
+def crashing_runtime(world: World, point: str) -> Runtime:
     """Return a runtime that raises SimulatedCrash at a crash point."""
     real = world.runtime()
 
     def reach(name: str) -> None:
         if name == point:
-            raise Death
+            raise SimulatedCrash
 
     return replace(real, reach=reach)
 
@@ -76,19 +76,22 @@ def mortal(world: World, point: str) -> Runtime:
 @pytest.mark.parametrize("first", POINTS)
 def test_crash_during_recovery(mail: Mail, catalog: Path, world: World, first: str) -> None:
     """Repeated crashes during recovery still produce one message, and reads in between succeed."""
-    sent = Sent(catalog, ALICE)
-    with messages.open(catalog, runtime=mortal(world, first)) as sender, pytest.raises(Death):
+    sent = AgentFiles(catalog, ALICE)
+    with (
+        messages.open(catalog, runtime=crashing_runtime(world, first)) as sender,
+        pytest.raises(SimulatedCrash),
+    ):
         sender.send(ALICE, BOB, "hello", idempotency_key="k")
     for second in PUBLISH_POINTS:
-        with messages.open(catalog, runtime=mortal(world, second)) as sender:
+        with messages.open(catalog, runtime=crashing_runtime(world, second)) as sender:
             try:
                 sender.send(ALICE, BOB, "hello", idempotency_key="k")
-            except Death:
+            except SimulatedCrash:
                 assert not isinstance(mail.sent(ALICE).coverage, Unavailable)
                 assert [report.ok for report in mail.verify(ALICE)] == [True]
     filename = mail.send(ALICE, BOB, "hello", idempotency_key="k")
 
-    assert [row["filename"] for row in sent.rows()] == [filename] == Sent(catalog, BOB).inbox()
+    assert [row["filename"] for row in sent.rows()] == [filename] == AgentFiles(catalog, BOB).inbox()
     assert len(sent.names("commits")) == len(sent.names("keys")) == 1
     assert mail.sent(ALICE).coverage == Since(sent.head()["since"])
 
@@ -96,27 +99,34 @@ def test_crash_during_recovery(mail: Mail, catalog: Path, world: World, first: s
 @pytest.mark.parametrize("point", [point for point in POINTS if point not in COMMITTED[1:]])
 def test_next_send_completes_the_interrupted_one(mail: Mail, catalog: Path, world: World, point: str) -> None:
     """The interrupted message is delivered before the new one, and both are listed."""
-    with messages.open(catalog, runtime=mortal(world, point)) as sender, pytest.raises(Death):
+    with (
+        messages.open(catalog, runtime=crashing_runtime(world, point)) as sender,
+        pytest.raises(SimulatedCrash),
+    ):
         sender.send(ALICE, BOB, "first")
     world.pass_seconds(1)
     mail.send(ALICE, "h.carol", "second")
     bodies = [row.body for row in mail.sent(ALICE, include_body=True).messages]
 
     assert bodies == (["second\n"] if point == "message.coverage" else ["first\n", "second\n"])
-    assert len(Sent(catalog, BOB).inbox()) == len(bodies) - 1
+    assert len(AgentFiles(catalog, BOB).inbox()) == len(bodies) - 1
 
 
 @pytest.mark.parametrize("point", sorted(UNLISTED))
 def test_temporary_files_of_a_crashed_sender_are_removed(
-    mail: Mail, alice: Sent, bob: Sent, world, point: str
+    mail: Mail, alice: AgentFiles, bob: AgentFiles, world, point: str
 ) -> None:
     """A sender's next send removes its own temporary files, but not those of other senders."""
-    with messages.open(mail.catalog.path, runtime=mortal(world, point)) as sender, pytest.raises(Death):
+    with (
+        messages.open(mail.catalog.path, runtime=crashing_runtime(world, point)) as sender,
+        pytest.raises(SimulatedCrash),
+    ):
         sender.send(ALICE, BOB, "hello")
     owner = owner_tag(mail.find(ALICE))
     mine = [alice.path / f".message.tmp-{owner}-1"]
     mine += [
-        alice.folder(name) / f".message.tmp-{owner}-1" for name in ("pending", "messages", "commits", "keys")
+        alice.directory(name) / f".message.tmp-{owner}-1"
+        for name in ("pending", "messages", "commits", "keys")
     ]
     if point not in ("message.row", "message.node"):  # once the row exists, recovery skips the inbox
         mine += [bob.box("inbox", f".message.tmp-{owner}-1")]
@@ -131,11 +141,11 @@ def test_temporary_files_of_a_crashed_sender_are_removed(
     assert other.exists()
 
 
-def test_recovery_does_not_redeliver_an_archived_message(mail: Mail, bob: Sent, world: World) -> None:
+def test_recovery_does_not_redeliver_an_archived_message(mail: Mail, bob: AgentFiles, world: World) -> None:
     """A message archived between the crash and the recovery does not return to the inbox."""
     with (
-        messages.open(mail.catalog.path, runtime=mortal(world, "message.recipient")) as sender,
-        pytest.raises(Death),
+        messages.open(mail.catalog.path, runtime=crashing_runtime(world, "message.recipient")) as sender,
+        pytest.raises(SimulatedCrash),
     ):
         sender.send(ALICE, BOB, "hello", idempotency_key="k")
     (filename,) = bob.inbox()
@@ -146,7 +156,7 @@ def test_recovery_does_not_redeliver_an_archived_message(mail: Mail, bob: Sent, 
     assert bob.box("archive", filename).exists()
 
 
-class ArchiveBeforeDelivery(Noted):
+class ArchiveBeforeDelivery(RecordingOs):
     """An `os` replacement that archives the message just before the sender redelivers it."""
 
     def __init__(self, callback: Callable[[], None]) -> None:
@@ -160,11 +170,11 @@ class ArchiveBeforeDelivery(Noted):
 
 
 def test_archiving_during_recovery(
-    mail: Mail, bob: Sent, world: World, monkeypatch: pytest.MonkeyPatch
+    mail: Mail, bob: AgentFiles, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If the recipient archives between the sender's check and its delivery, the new copy is removed."""
-    dying = mortal(world, "message.recipient")
-    with messages.open(mail.catalog.path, runtime=dying) as sender, pytest.raises(Death):
+    crashing = crashing_runtime(world, "message.recipient")
+    with messages.open(mail.catalog.path, runtime=crashing) as sender, pytest.raises(SimulatedCrash):
         sender.send(ALICE, BOB, "hello", idempotency_key="k")
     (name,) = bob.inbox()
     racing = ArchiveBeforeDelivery(lambda: bob.box("inbox", name).rename(bob.box("archive", name)))
@@ -177,11 +187,11 @@ def test_archiving_during_recovery(
     assert bob.box("archive", name).exists()
 
 
-def test_recovery_with_a_row_does_not_deliver_again(mail: Mail, bob: Sent, world: World) -> None:
+def test_recovery_with_a_row_does_not_deliver_again(mail: Mail, bob: AgentFiles, world: World) -> None:
     """A row proves delivery, so a copy that the recipient has deleted is not restored."""
     with (
-        messages.open(mail.catalog.path, runtime=mortal(world, "message.row")) as sender,
-        pytest.raises(Death),
+        messages.open(mail.catalog.path, runtime=crashing_runtime(world, "message.row")) as sender,
+        pytest.raises(SimulatedCrash),
     ):
         sender.send(ALICE, BOB, "hello")
     (filename,) = bob.inbox()
@@ -203,18 +213,20 @@ with messages.open(sys.argv[1]) as mail:
 """
 
 
-def test_senders_killed_at_random_times(mail: Mail, catalog: Path, alice: Sent, bob: Sent) -> None:
+def test_senders_killed_at_random_times(
+    mail: Mail, catalog: Path, alice: AgentFiles, bob: AgentFiles
+) -> None:
     """Acknowledged sends are in the ledger, every delivered message is recorded, and recovery completes."""
-    chance = random.Random(20261130)
+    rng = random.Random(20261130)
     acknowledged: list[str] = []
     for round_ in range(200 if LONG else 12):
         with subprocess.Popen(
             [sys.executable, "-c", SENDER, str(catalog), str(round_)], stdout=subprocess.PIPE, text=True
         ) as process:
             assert process.stdout is not None
-            acknowledged += [process.stdout.readline().strip() for _ in range(chance.randrange(1, 4))]
+            acknowledged += [process.stdout.readline().strip() for _ in range(rng.randrange(1, 4))]
             try:
-                process.wait(timeout=chance.uniform(0, 0.06))
+                process.wait(timeout=rng.uniform(0, 0.06))
             except subprocess.TimeoutExpired:
                 process.send_signal(signal.SIGKILL)
             acknowledged += process.stdout.read().split()

@@ -13,7 +13,7 @@ from tessera.messages import AgentId, Mail
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.json_rows import Unavailable
 from tessera.testing import World
-from tests.messages.ground import ALICE, BOB, Sent, snapshot
+from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, snapshot
 
 ERRORS = (InvalidRequest, LedgerDamaged, NotFound)
 
@@ -29,16 +29,16 @@ def external(mail: Mail, catalog: Path, world: World) -> Iterator[Mail]:
 def test_both_directions_leave_no_history(external: Mail, catalog: Path) -> None:
     """A message and its reply are delivered, and no ledger is created."""
     question = external.send("judge", ALICE, "what did you do?", subject="q")
-    answer = external.reply(ALICE, question, "nothing")
+    result = external.reply(ALICE, question, "nothing")
 
     (received,) = external.ls(ALICE)
     assert (received.from_, received.from_id) == ("judge", messages.mail.UNSET)
     (reply,) = external.ls("judge")
-    assert (reply.filename, reply.subject, reply.from_id) == (answer, "re: q", external.find(ALICE).agent.id)
-    assert external.read("judge", answer).row.body == "nothing\n"
+    assert (reply.filename, reply.subject, reply.from_id) == (result, "re: q", external.find(ALICE).agent.id)
+    assert external.read("judge", result).row.body == "nothing\n"
     assert external.sent(ALICE).coverage == Unavailable()
-    assert not Sent(catalog, ALICE).path.exists()
-    assert external.send("judge", ALICE, "again", in_reply_to=answer)
+    assert not AgentFiles(catalog, ALICE).path.exists()
+    assert external.send("judge", ALICE, "again", in_reply_to=result)
 
 
 def test_idempotency_key_needs_a_ledger(external: Mail, catalog: Path) -> None:

@@ -15,7 +15,8 @@ from tessera.messages import Mail
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.json_rows import Partial, Since
 from tessera.testing import World
-from tests.messages.damages import (
+from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, load, run, snapshot
+from tests.messages.damage_cases import (
     HEADS,
     INTENTS,
     KEYS,
@@ -23,16 +24,15 @@ from tests.messages.damages import (
     OTHER,
     ROWS,
     Damage,
-    edited,
+    edit_document,
     in_flight,
-    instead,
+    replace_file,
     row,
 )
-from tests.messages.ground import ALICE, BOB, Sent, load, run, snapshot
 
 
 @pytest.fixture
-def ledger(mail: Mail, alice: Sent, world: World) -> Sent:
+def ledger(mail: Mail, alice: AgentFiles, world: World) -> AgentFiles:
     """Give Alice a ledger with three rows, the second with an idempotency key."""
     for number, key in enumerate((None, "k", None)):
         mail.send(ALICE, BOB, f"message {number}", idempotency_key=key)
@@ -42,20 +42,22 @@ def ledger(mail: Mail, alice: Sent, world: World) -> Sent:
 
 
 ALL = [
-    pytest.param(damage, why, id=f"{what}-{name.replace(' ', '_')}")
+    pytest.param(damage, expected_error, id=f"{what}-{name.replace(' ', '_')}")
     for what, cases in {"head": HEADS, "row": ROWS, "node": NODES, "key": KEYS, "intent": INTENTS}.items()
-    for name, (damage, why) in cases.items()
+    for name, (damage, expected_error) in cases.items()
 ]
 
 
-@pytest.mark.parametrize(("damage", "why"), ALL)
-def test_damaged_ledger_is_rejected(mail: Mail, ledger: Sent, damage: Damage, why: str) -> None:
+@pytest.mark.parametrize(("damage", "expected_error"), ALL)
+def test_damaged_ledger_is_rejected(
+    mail: Mail, ledger: AgentFiles, damage: Damage, expected_error: str
+) -> None:
     """Reads fail repeatedly with the expected error and change nothing. Verification also fails."""
     damage(ledger)
     before = snapshot(ledger.path)
 
     for _ in range(2):
-        with pytest.raises(LedgerDamaged, match=why):
+        with pytest.raises(LedgerDamaged, match=expected_error):
             mail.sent(ALICE)
     (report,) = mail.verify(ALICE)
 
@@ -65,46 +67,50 @@ def test_damaged_ledger_is_rejected(mail: Mail, ledger: Sent, damage: Damage, wh
 
 
 @pytest.mark.parametrize("upto", ["active", "row", "node"])
-def test_in_flight_message_is_not_damage(mail: Mail, ledger: Sent, upto: str) -> None:
+def test_in_flight_message_is_not_damage(mail: Mail, ledger: AgentFiles, upto: str) -> None:
     """The row and node of an in-flight message are accepted but not listed."""
     in_flight(ledger, upto=upto)
-    answer = mail.sent(ALICE)
+    result = mail.sent(ALICE)
 
-    assert answer.coverage == Partial(ledger.head()["since"], 1)
-    assert len(answer.messages) == 3
+    assert result.coverage == Partial(ledger.head()["since"], 1)
+    assert len(result.messages) == 3
 
 
 @pytest.mark.parametrize(
-    ("damage", "why"),
+    ("damage", "expected_error"),
     [
         (lambda s, n: s.put_node({**n, "ordinal": 9}), "unexplained sent commit node"),
         (lambda s, n: s.put_node({**n, "previous": None}), "unexplained sent commit node"),
         (lambda s, n: s.put_node({**n, "rowDigest": "0" * 64}), "unexplained sent commit node"),
-        (lambda s, n: edited(s.folder("messages") / f"{OTHER}.json", body="5"), "differs from uncommitted"),
+        (lambda s, n: edit_document(s.directory("messages") / f"{OTHER}.json", body="5"),
+         "differs from uncommitted"),
         (lambda s, n: s.active.unlink(), "is missing its active marker"),
         (lambda s, n: s.put("messages/1800000009999-aaaaaa.md.json", b""), "unexplained sent record"),
     ],
 )  # fmt: skip
 def test_in_flight_message_does_not_hide_damage(
-    mail: Mail, ledger: Sent, damage: Callable[[Sent, dict[str, object]], object], why: str
+    mail: Mail,
+    ledger: AgentFiles,
+    damage: Callable[[AgentFiles, dict[str, object]], object],
+    expected_error: str,
 ) -> None:
     """An unrelated node or row, or a missing active marker, is still rejected."""
     following = in_flight(ledger, upto="row")
     damage(ledger, following)
 
-    with pytest.raises(LedgerDamaged, match=why):
+    with pytest.raises(LedgerDamaged, match=expected_error):
         mail.sent(ALICE)
 
 
 @pytest.mark.parametrize("name", ["pending", "messages", "commits", "keys", "."])
-def test_temporary_files_are_invisible(mail: Mail, ledger: Sent, name: str) -> None:
+def test_temporary_files_are_invisible(mail: Mail, ledger: AgentFiles, name: str) -> None:
     """Temporary files in any ledger directory are ignored."""
     (ledger.path / name / ".message.tmp-1-2").write_bytes(b"half")
 
     assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: Sent) -> None:
+def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: AgentFiles) -> None:
     """A pending record for a committed row does not make coverage partial.
 
     Reads leave it in place. The next send removes it and writes the missing receipt.
@@ -112,9 +118,9 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: Sent) -> None
     mail.send(ALICE, BOB, "keyed", idempotency_key="last")
     newest = load(row(ledger, 3))
     ledger.put_pending(newest)
-    keyed = {name: load(ledger.folder("keys") / name)["key"] for name in ledger.names("keys")}
+    keyed = {name: load(ledger.directory("keys") / name)["key"] for name in ledger.names("keys")}
     (lost,) = [name for name, key in keyed.items() if key == "last"]
-    (ledger.folder("keys") / lost).unlink()
+    (ledger.directory("keys") / lost).unlink()
 
     assert isinstance(mail.sent(ALICE).coverage, Since)
     assert len(ledger.names("pending")) == 1
@@ -124,7 +130,7 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: Sent) -> None
 
 
 @pytest.mark.parametrize(
-    ("damage", "why"),
+    ("damage", "expected_error"),
     [
         (HEADS["missing"][0], "without a sent head"),
         (HEADS["rolled back"][0], "unexplained sent record"),
@@ -132,7 +138,7 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: Sent) -> None
         (HEADS["to a lost node"][0], "missing sent commit node"),
         (HEADS["with one too many"][0], "sent commit ordinal mismatch"),
         (ROWS["the newest missing"][0], "missing committed sent record"),
-        (lambda s: edited(row(s, 2), body="b"), "sent row digest mismatch"),
+        (lambda s: edit_document(row(s, 2), body="b"), "sent row digest mismatch"),
         (INTENTS["two"][0], "multiple pending"),
         (INTENTS["for an older row"][0], "missing its active marker"),
         (INTENTS["a pointer alone, to nothing"][0], "no recoverable pending record"),
@@ -141,18 +147,18 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: Sent) -> None
     ],
 )  # fmt: skip
 def test_send_rejects_damage_at_the_tip(
-    mail: Mail, ledger: Sent, bob: Sent, damage: Damage, why: str
+    mail: Mail, ledger: AgentFiles, bob: AgentFiles, damage: Damage, expected_error: str
 ) -> None:
     """Damage to the newest part of the ledger fails a send, and nothing is delivered."""
     damage(ledger)
     before, copies = snapshot(ledger.path), bob.inbox()
-    if "unexplained" in why:  # a send checks only the tip, so the next read finds this damage
+    if "unexplained" in expected_error:  # a send checks only the tip, so the next read finds this damage
         mail.send(ALICE, BOB, "on a head that was put back")
-        with pytest.raises(LedgerDamaged, match=why):
+        with pytest.raises(LedgerDamaged, match=expected_error):
             mail.sent(ALICE)
         return
 
-    with pytest.raises(LedgerDamaged, match=why):
+    with pytest.raises(LedgerDamaged, match=expected_error):
         mail.send(ALICE, BOB, "more")
 
     assert (snapshot(ledger.path), bob.inbox()) == (before, copies)
@@ -170,18 +176,25 @@ main.main(["message", "sent", "h.alice"])
 
 
 @pytest.mark.parametrize("place", ["lock", "row", "head", "folder", "home"])
-def test_permission_error_is_not_an_empty_list(mail: Mail, ledger: Sent, place: str, catalog: Path) -> None:
+def test_permission_error_is_not_an_empty_list(
+    mail: Mail, ledger: AgentFiles, place: str, catalog: Path
+) -> None:
     """Without read permission, the command fails and prints no list."""
     path = {
         "lock": ledger.path / ".lock",
         "row": row(ledger),
         "head": ledger.index,
-        "folder": ledger.folder("commits"),
+        "folder": ledger.directory("commits"),
         "home": ledger.path,
     }[place]
-    for folder in (*catalog.rglob("*"), catalog, *catalog.parents):
-        if folder.is_dir() and str(folder) != "/" and os.access(folder, os.W_OK) and "pytest" in str(folder):
-            folder.chmod(0o755)
+    for directory in (*catalog.rglob("*"), catalog, *catalog.parents):
+        if (
+            directory.is_dir()
+            and str(directory) != "/"
+            and os.access(directory, os.W_OK)
+            and "pytest" in str(directory)
+        ):
+            directory.chmod(0o755)
     path.chmod(0)
     ran = run(catalog, code=AS_NOBODY)
 
@@ -191,9 +204,9 @@ def test_permission_error_is_not_an_empty_list(mail: Mail, ledger: Sent, place: 
 
 
 @pytest.mark.parametrize("make", [Path.mkdir, os.mkfifo, lambda path: path.symlink_to("elsewhere")])
-def test_lock_must_be_a_regular_file(mail: Mail, ledger: Sent, make: Callable[[Path], object]) -> None:
+def test_lock_must_be_a_regular_file(mail: Mail, ledger: AgentFiles, make: Callable[[Path], object]) -> None:
     """A directory, pipe or symlink at the lock's path fails both reads and sends."""
-    instead(ledger.path / ".lock", make)
+    replace_file(ledger.path / ".lock", make)
 
     with pytest.raises(LedgerDamaged):
         mail.sent(ALICE)

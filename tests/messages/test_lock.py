@@ -19,8 +19,8 @@ from tessera.core.runtime import real_runtime
 from tessera.messages import Mail, directories
 from tessera.messages.json_rows import Since
 from tessera.testing import World
-from tests.messages.ground import ALICE, BOB, Sent
-from tests.messages.noted import Noted
+from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles
+from tests.messages.fake_os import RecordingOs
 
 HOLDER = """
 import fcntl, os, sys, signal
@@ -54,7 +54,7 @@ def hold():
         process.communicate()
 
 
-def test_lock_timeout_names_the_holder(mail: Mail, alice: Sent, bob: Sent, hold) -> None:
+def test_lock_timeout_names_the_holder(mail: Mail, alice: AgentFiles, bob: AgentFiles, hold) -> None:
     """Reads and sends time out with the holder's pid and change nothing."""
     mail.send(ALICE, BOB, "one")
     holder = hold(alice.path / ".lock", fcntl.LOCK_EX)
@@ -69,7 +69,7 @@ def test_lock_timeout_names_the_holder(mail: Mail, alice: Sent, bob: Sent, hold)
     assert len(bob.inbox()) == 1
 
 
-def test_readers_share_the_lock_and_block_writers(mail: Mail, alice: Sent, hold) -> None:
+def test_readers_share_the_lock_and_block_writers(mail: Mail, alice: AgentFiles, hold) -> None:
     """A shared lock admits another reader but not a writer."""
     mail.send(ALICE, BOB, "one")
     hold(alice.path / ".lock", fcntl.LOCK_SH)
@@ -79,7 +79,7 @@ def test_readers_share_the_lock_and_block_writers(mail: Mail, alice: Sent, hold)
         mail.send(ALICE, BOB, "two")
 
 
-def test_lock_is_released_when_its_holder_dies(mail: Mail, alice: Sent, hold) -> None:
+def test_lock_is_released_when_its_holder_dies(mail: Mail, alice: AgentFiles, hold) -> None:
     """A send succeeds after the holder is killed."""
     mail.send(ALICE, BOB, "one")
     holder = hold(alice.path / ".lock", fcntl.LOCK_EX)
@@ -89,7 +89,7 @@ def test_lock_is_released_when_its_holder_dies(mail: Mail, alice: Sent, hold) ->
     assert mail.send(ALICE, BOB, "two")
 
 
-def test_signals_do_not_end_the_wait(mail: Mail, catalog: Path, alice: Sent, hold) -> None:
+def test_signals_do_not_end_the_wait(mail: Mail, catalog: Path, alice: AgentFiles, hold) -> None:
     """A send that is interrupted by signals keeps waiting and succeeds once the lock is free."""
     mail.send(ALICE, BOB, "one")
     holder = hold(alice.path / ".lock", fcntl.LOCK_EX)
@@ -111,7 +111,7 @@ def test_signals_do_not_end_the_wait(mail: Mail, catalog: Path, alice: Sent, hol
     assert len(alarms) >= 5
 
 
-def test_deleted_lock_file_is_recreated(mail: Mail, alice: Sent, hold) -> None:
+def test_deleted_lock_file_is_recreated(mail: Mail, alice: AgentFiles, hold) -> None:
     """If a held lock file is deleted, the next sender creates and locks a new one."""
     mail.send(ALICE, BOB, "one")
     hold(alice.path / ".lock", fcntl.LOCK_EX)
@@ -122,7 +122,7 @@ def test_deleted_lock_file_is_recreated(mail: Mail, alice: Sent, hold) -> None:
 
 
 def test_waiter_follows_a_replaced_lock_file(
-    mail: Mail, alice: Sent, catalog: Path, world: World, hold
+    mail: Mail, alice: AgentFiles, catalog: Path, world: World, hold
 ) -> None:
     """If the lock file is replaced during the wait, the sender waits for the new file's holder."""
     mail.send(ALICE, BOB, "one")
@@ -146,7 +146,7 @@ def test_waiter_follows_a_replaced_lock_file(
     assert f"process {second[0].pid} holds" in raised.value.detail
 
 
-class AfterHeadOpened(Noted):
+class AfterHeadOpened(RecordingOs):
     """An `os` replacement that runs a callback after a ledger's head is first opened."""
 
     def __init__(self, callback: Callable[[], object]) -> None:
@@ -162,7 +162,7 @@ class AfterHeadOpened(Noted):
 
 
 def test_unlocked_reader_retries_after_a_concurrent_write(
-    mail: Mail, alice: Sent, catalog: Path, monkeypatch: pytest.MonkeyPatch
+    mail: Mail, alice: AgentFiles, catalog: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A reader that started without a lock file and sees a new row reads again under the lock."""
     mail.send(ALICE, BOB, "one")
@@ -174,13 +174,13 @@ def test_unlocked_reader_retries_after_a_concurrent_write(
 
     monkeypatch.setattr(directories, "os", AfterHeadOpened(second))
     with messages.open(catalog) as reader:
-        answer = reader.sent(ALICE)
+        result = reader.sent(ALICE)
 
-    assert isinstance(answer.coverage, Since)
-    assert len(answer.messages) == 2
+    assert isinstance(result.coverage, Since)
+    assert len(result.messages) == 2
 
 
-def test_a_ledger_without_lock_is_read_without_one(mail: Mail, alice: Sent) -> None:
+def test_a_ledger_without_lock_is_read_without_one(mail: Mail, alice: AgentFiles) -> None:
     """A ledger without a lock file can be read, and reading does not create one."""
     mail.send(ALICE, BOB, "one")
     os.unlink(alice.path / ".lock")

@@ -13,10 +13,10 @@ from tessera.messages import AgentId, Mail, legacy_identities
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged, PendingStuck, Unattributed
 from tessera.messages.json_rows import Since
 from tessera.testing import World
-from tests.messages.ground import ALICE, Sent, canonical, load, sha, snapshot
-from tests.messages.noted import Death
+from tests.messages.catalog_helpers import ALICE, AgentFiles, canonical, load, sha, snapshot
+from tests.messages.fake_os import SimulatedCrash
 from tests.messages.test_agents import declare
-from tests.messages.test_crashes import mortal
+from tests.messages.test_crashes import crashing_runtime
 
 FORM_A = ".st2/legacy-id-collisions.json"
 FORM_B = ".st2/agent-id-migration.json"
@@ -56,7 +56,7 @@ def form_b(reassigned: str) -> dict[str, object]:
     return {"schema": "st2.agent-id-migration.v1", "migratedAtMs": 1, "reassigned": [entry]}
 
 
-def old_row(sent: Sent, from_: str, to: str, key: str | None = None, body: str = "old\n") -> None:
+def old_row(sent: AgentFiles, from_: str, to: str, key: str | None = None, body: str = "old\n") -> None:
     """Write a complete version 1 ledger with one row."""
     lines = f"idempotency-key: {key}\n" if key else ""
     row = {
@@ -103,7 +103,10 @@ def test_interrupted_migration_reuses_the_recorded_ids(
     legacy: Mail, catalog: Path, world: World, point: str
 ) -> None:
     """The collision is recorded before any agent changes, and the next run uses the recorded id."""
-    with messages.open(catalog, runtime=mortal(world, point)) as sender, pytest.raises(Death):
+    with (
+        messages.open(catalog, runtime=crashing_runtime(world, point)) as sender,
+        pytest.raises(SimulatedCrash),
+    ):
         sender.migrate_ids()
     (recorded,) = load(catalog / FORM_A)["entries"][0]["reassigned"]
     with pytest.raises(AmbiguousAgent):
@@ -137,7 +140,7 @@ def test_agent_without_an_id_cannot_send_or_receive(legacy: Mail) -> None:
 
 def test_version_1_ledger_stays_usable(legacy: Mail, catalog: Path) -> None:
     """A version 1 ledger is readable, honours its idempotency keys, and gets version 2 rows appended."""
-    sent = Sent(catalog, "h.old")
+    sent = AgentFiles(catalog, "h.old")
     old_row(sent, "h.old", "h.uncontested", key="k")
     declare(catalog, "h/uncontested", host="h", identity="uncontested")
     legacy.migrate_ids()
@@ -148,11 +151,11 @@ def test_version_1_ledger_stays_usable(legacy: Mail, catalog: Path) -> None:
     with pytest.raises(IdempotencyConflict):
         legacy.send("h.old", "h.uncontested", "new", idempotency_key="k")
     second = legacy.send("h.old", "h.uncontested", "new")
-    answer = legacy.sent("h.old")
-    assert [row.filename for row in answer.messages] == [OLD, second]
-    assert [row.to for row in answer.messages] == ["h.uncontested"] * 2
-    assert answer.messages[0].to_kind is messages.mail.UNSET
-    assert [load(path)["version"] for path in sorted(sent.folder("messages").iterdir())] == [1, 2]
+    result = legacy.sent("h.old")
+    assert [row.filename for row in result.messages] == [OLD, second]
+    assert [row.to for row in result.messages] == ["h.uncontested"] * 2
+    assert result.messages[0].to_kind is messages.mail.UNSET
+    assert [load(path)["version"] for path in sorted(sent.directory("messages").iterdir())] == [1, 2]
     assert [report.ok for report in legacy.verify("h.old")] == [True]
 
 
@@ -164,8 +167,8 @@ def test_contested_identity_is_a_historical_address(legacy: Mail, catalog: Path,
         write_document(catalog, FORM_B, form_b(str(new)))
     if form == "b":
         (catalog / FORM_A).unlink()
-    old_row(Sent(catalog, "h.old"), "h.old", "h.twin")
-    old_row(Sent(catalog, "h.twin~1"), "h.twin", "h.old")
+    old_row(AgentFiles(catalog, "h.old"), "h.old", "h.twin")
+    old_row(AgentFiles(catalog, "h.twin~1"), "h.twin", "h.old")
 
     (row,) = legacy.sent("h.old").messages
     assert (row.to, row.to_address) == ("h.twin (historical address)", "h.twin")
@@ -192,7 +195,7 @@ def test_reply_to_a_contested_identity_is_rejected(legacy: Mail, catalog: Path) 
 
 def test_key_for_a_contested_recipient_conflicts(legacy: Mail, catalog: Path) -> None:
     """Reusing the key of an old row conflicts if that row may have been meant for the other agent."""
-    old_row(Sent(catalog, "h.old"), "h.old", "h.twin", key="k")
+    old_row(AgentFiles(catalog, "h.old"), "h.old", "h.twin", key="k")
     legacy.migrate_ids()
 
     with pytest.raises(IdempotencyConflict):
@@ -201,7 +204,7 @@ def test_key_for_a_contested_recipient_conflicts(legacy: Mail, catalog: Path) ->
 
 def test_an_old_message_in_flight_to_a_contested_identity_is_stuck(legacy: Mail, catalog: Path) -> None:
     """Recovery does not deliver a message that may have been meant for the other agent."""
-    sent = Sent(catalog, "h.old")
+    sent = AgentFiles(catalog, "h.old")
     old_row(sent, "h.old", "h.other")
     legacy.migrate_ids()
     record = {**sent.rows()[0], "filename": OLD.replace("aaaaaa", "bbbbbb"), "to": "h.twin"}
@@ -209,20 +212,20 @@ def test_an_old_message_in_flight_to_a_contested_identity_is_stuck(legacy: Mail,
 
     with pytest.raises(PendingStuck, match="a legacy bus identity that a migration reassigned"):
         legacy.send("h.old", ALICE, "x")
-    assert Sent(catalog, "h.twin").inbox() == []
+    assert AgentFiles(catalog, "h.twin").inbox() == []
 
 
 def test_principal_address_is_shown_but_not_delivered_to(legacy: Mail, catalog: Path) -> None:
     """A principal's address is shown unchanged, even if contested, and recovery does not deliver to it."""
     write_document(catalog, FORM_A, form_a("id-1"))
-    sent = Sent(catalog, ALICE)
+    sent = AgentFiles(catalog, ALICE)
     legacy.send(ALICE, "h.bob", "x")
     (row,) = sent.rows()
     record = {**row, "to": "h.twin", "toKind": "principal"}
     del record["toAddress"]
     sent.put(f"messages/{row['filename']}.json", record)
     tip = sent.put_node({**sent.chain()[0][1], "rowDigest": sha(canonical(record))})
-    (sent.folder("commits") / f"{sent.head()['tip']}.json").unlink()
+    (sent.directory("commits") / f"{sent.head()['tip']}.json").unlink()
     sent.put_head(tip=tip)
 
     (shown,) = legacy.sent(ALICE).messages

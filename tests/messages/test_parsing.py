@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tessera.messages import agents, ledger_documents
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.ledger_documents import Active, Document, Index, Node, Receipt, Record
-from tests.messages.ground import canonical
+from tests.messages.catalog_helpers import canonical
 from tests.messages.test_vectors import VECTORS
 
 TEXTS = {vector["name"]: vector["text"] for vector in VECTORS["documents"]}
@@ -30,7 +30,7 @@ def parse_error(text: str | bytes, kind: type[Document] = Record) -> str:
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "expected_error"),
     [
         (V1.replace('"tags":[]', '"tags":[],"tags":[]'), "duplicate key"),
         (V1.replace('"tags":[],', ""), "missing required field `tags`"),
@@ -67,13 +67,13 @@ def parse_error(text: str | bytes, kind: type[Document] = Record) -> str:
         (V1.replace("1786550000123-abc123.md", "1786550000123-abc123.md\\n"), "invalid sent record filename"),
     ],
 )  # fmt: skip
-def test_invalid_record_is_rejected(text: str | bytes, why: str) -> None:
+def test_invalid_record_is_rejected(text: str | bytes, expected_error: str) -> None:
     """Each malformed record is rejected with the expected error."""
-    assert why in parse_error(text)
+    assert expected_error in parse_error(text)
 
 
 @pytest.mark.parametrize(
-    ("text", "kind", "why"),
+    ("text", "kind", "expected_error"),
     [
         (HEAD.replace('"version":1', '"version":2'), Index, "unsupported sent head version 2"),
         (HEAD.replace('"count":0', '"count":1'), Index, "count/tip mismatch"),
@@ -89,9 +89,11 @@ def test_invalid_record_is_rejected(text: str | bytes, why: str) -> None:
         (ACTIVE.replace('"recordDigest":"4', '"recordDigest":"'), Active, "invalid active sent"),
     ],
 )  # fmt: skip
-def test_invalid_head_node_or_marker_is_rejected(text: str, kind: type[Document], why: str) -> None:
+def test_invalid_head_node_or_marker_is_rejected(
+    text: str, kind: type[Document], expected_error: str
+) -> None:
     """Heads, nodes and active markers with an invalid version, count or name are rejected."""
-    assert why in parse_error(text, kind)
+    assert expected_error in parse_error(text, kind)
 
 
 def test_null_optional_field_equals_an_absent_one() -> None:

@@ -15,9 +15,9 @@ from tessera import messages
 from tessera.messages import Mail, directories
 from tessera.messages.json_rows import Since
 from tessera.testing import World
-from tests.messages.ground import ALICE, BOB, Sent, canonical, sha
-from tests.messages.noted import Death, Disk, Noted
-from tests.messages.test_crashes import mortal
+from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, canonical, sha
+from tests.messages.fake_os import RecordingOs, SimulatedCrash, SimulatedDisk
+from tests.messages.test_crashes import crashing_runtime
 
 LONG = "TESSERA_LONG" in os.environ
 CUTS = 1_000 if LONG else 60
@@ -26,18 +26,18 @@ CUTS = 1_000 if LONG else 60
 @pytest.fixture(autouse=True)
 def _no_real_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip real syncs, since the power cuts are simulated."""
-    monkeypatch.setattr(directories, "os", Noted())
+    monkeypatch.setattr(directories, "os", RecordingOs())
 
 
-def run_scenario(mail: Mail, world: World, noted: Noted) -> None:
+def run_scenario(mail: Mail, world: World, recorder: RecordingOs) -> None:
     """Run four sends, a crashed send and an archive, recording each acknowledged filename."""
 
     def acknowledge(filename: str) -> None:
-        noted.notes.append(("answer", filename))
+        recorder.operations.append(("acknowledged", filename))
 
     acknowledge(mail.send(ALICE, BOB, "one", idempotency_key="k"))
-    dying = mortal(world, "message.node")
-    with messages.open(mail.catalog.path, runtime=dying) as sender, pytest.raises(Death):
+    crashing = crashing_runtime(world, "message.node")
+    with messages.open(mail.catalog.path, runtime=crashing) as sender, pytest.raises(SimulatedCrash):
         sender.send(ALICE, BOB, "two")
     acknowledge(mail.send(ALICE, BOB, "three", idempotency_key="l"))
     first = mail.sent(ALICE).messages[0].filename
@@ -52,16 +52,18 @@ def test_cut_anywhere(
     """After any cut, the ledgers hold every acknowledged message and the next send succeeds."""
     before = tmp_path / "before"
     shutil.copytree(catalog, before)
-    noted = Noted()
+    recorder = RecordingOs()
     with monkeypatch.context() as patch:
-        patch.setattr(directories, "os", noted)
+        patch.setattr(directories, "os", recorder)
         with messages.open(catalog, runtime=world.runtime()) as observed:
-            run_scenario(observed, world, noted)
-    chance = random.Random(7)
-    notes = [tuple(rebased(part, catalog, before) for part in note) for note in noted.notes]
-    places = range(len(notes)) if LONG else sorted(chance.sample(range(len(notes)), CUTS))
+            run_scenario(observed, world, recorder)
+    rng = random.Random(7)
+    operations = [
+        tuple(rebased(part, catalog, before) for part in operation) for operation in recorder.operations
+    ]
+    places = range(len(operations)) if LONG else sorted(rng.sample(range(len(operations)), CUTS))
     for place in places:
-        cut(before, notes[:place], tmp_path / "left", chance)
+        cut(before, operations[:place], tmp_path / "left", rng)
 
 
 @pytest.mark.parametrize("is_first", [False, True])
@@ -71,19 +73,23 @@ def test_cut_after_a_crash(
     """A process that recovers a crashed sender's unsynced writes also makes them durable."""
     if not is_first:
         mail.send(ALICE, BOB, "the first makes the folders")
-    before, chance = tmp_path / "before", random.Random(11)
+    before, rng = tmp_path / "before", random.Random(11)
     shutil.copytree(catalog, before)
     for nth in range(1, 200, 1 if LONG or is_first else 3):
-        dying, living = Noted(nth), Noted()
-        for noted in (dying, living):
-            record_send(noted, catalog, monkeypatch)
-        if dying.left > 0:
+        crashing, surviving = RecordingOs(nth), RecordingOs()
+        for recorder in (crashing, surviving):
+            record_send(recorder, catalog, monkeypatch)
+        if crashing.left > 0:
             break
-        notes = [
-            tuple(rebased(part, catalog, before) for part in note) for note in dying.notes + living.notes
+        operations = [
+            tuple(rebased(part, catalog, before) for part in operation)
+            for operation in crashing.operations + surviving.operations
         ]
-        for place in {len(notes), *(chance.randrange(len(dying.notes), len(notes)) for _ in range(3))}:
-            cut(before, notes[:place], tmp_path / "left", chance)
+        for place in {
+            len(operations),
+            *(rng.randrange(len(crashing.operations), len(operations)) for _ in range(3)),
+        }:
+            cut(before, operations[:place], tmp_path / "left", rng)
         shutil.rmtree(catalog)
         shutil.copytree(before, catalog)
     assert nth > 40
@@ -94,28 +100,33 @@ def test_cut_after_a_crash_at_the_head(
 ) -> None:
     """After a crash between renaming and syncing the head, recovery syncs it before cleaning up."""
     mail.send(ALICE, BOB, "the first makes the folders")
-    before, chance = tmp_path / "before", random.Random(13)
+    before, rng = tmp_path / "before", random.Random(13)
     shutil.copytree(catalog, before)
-    rehearsal = Noted()
+    rehearsal = RecordingOs()
     record_send(rehearsal, catalog, monkeypatch)
     shutil.rmtree(catalog)
     shutil.copytree(before, catalog)
-    dying, living = Noted(rehearsal.renamed_at + 1), Noted()
-    for noted in (dying, living):
-        record_send(noted, catalog, monkeypatch)
-    assert dying.notes[-1][0] == "rename"
-    notes = [tuple(rebased(part, catalog, before) for part in note) for note in dying.notes + living.notes]
-    for place in range(len(dying.notes), len(notes) + 1):
+    crashing, surviving = RecordingOs(rehearsal.renamed_at + 1), RecordingOs()
+    for recorder in (crashing, surviving):
+        record_send(recorder, catalog, monkeypatch)
+    assert crashing.operations[-1][0] == "rename"
+    operations = [
+        tuple(rebased(part, catalog, before) for part in operation)
+        for operation in crashing.operations + surviving.operations
+    ]
+    for place in range(len(crashing.operations), len(operations) + 1):
         for _ in range(4):
-            cut(before, notes[:place], tmp_path / "left", chance)
+            cut(before, operations[:place], tmp_path / "left", rng)
 
 
-def record_send(noted: Noted, catalog: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def record_send(recorder: RecordingOs, catalog: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Record the disk operations of a keyed send until it completes or crashes."""
-    with monkeypatch.context() as patch, suppress(Death):
-        patch.setattr(directories, "os", noted)
+    with monkeypatch.context() as patch, suppress(SimulatedCrash):
+        patch.setattr(directories, "os", recorder)
         with messages.open(catalog) as observed:
-            noted.notes.append(("answer", observed.send(ALICE, BOB, "hello", idempotency_key="k")))
+            recorder.operations.append(
+                ("acknowledged", observed.send(ALICE, BOB, "hello", idempotency_key="k"))
+            )
 
 
 def test_cut_while_creating_the_catalog(
@@ -125,22 +136,24 @@ def test_cut_while_creating_the_catalog(
     live, before = tmp_path / "live", tmp_path / "before"
     live.mkdir()
     before.mkdir()
-    noted = Noted()
+    recorder = RecordingOs()
     with monkeypatch.context() as patch:
-        patch.setattr(directories, "os", noted)
+        patch.setattr(directories, "os", recorder)
         with messages.open(live / "state" / "catalog", runtime=world.runtime()) as mail:
             for address in (ALICE, BOB):
-                noted.notes.append(("answer", mail.add_agent(address).agent.known_id))
-            noted.notes.append(("answer", mail.send(ALICE, BOB, "hello")))
-    notes = [tuple(rebased(part, live, before) for part in note) for note in noted.notes]
-    chance = random.Random(3)
-    for place in range(len(notes) + 1):
-        power = Disk(before)
-        for note in notes[:place]:
-            if note[0] != "answer":
-                power.play(note)
-        power.leave(tmp_path / "left", chance)
-        acknowledged = [note[1] for note in notes[:place] if note[0] == "answer"]
+                recorder.operations.append(("acknowledged", mail.add_agent(address).agent.known_id))
+            recorder.operations.append(("acknowledged", mail.send(ALICE, BOB, "hello")))
+    operations = [
+        tuple(rebased(part, live, before) for part in operation) for operation in recorder.operations
+    ]
+    rng = random.Random(3)
+    for place in range(len(operations) + 1):
+        disk = SimulatedDisk(before)
+        for operation in operations[:place]:
+            if operation[0] != "acknowledged":
+                disk.replay(operation)
+        disk.cut_power(tmp_path / "left", rng)
+        acknowledged = [operation[1] for operation in operations[:place] if operation[0] == "acknowledged"]
         with messages.open(tmp_path / "left" / "state" / "catalog") as mail:
             for agent in acknowledged[:2]:
                 assert mail.find(messages.AgentId(agent))
@@ -151,14 +164,14 @@ def test_cut_while_creating_the_catalog(
     assert len(acknowledged) == 3
 
 
-def cut(before: Path, notes: list[tuple[Any, ...]], left: Path, chance: random.Random) -> None:
+def cut(before: Path, operations: list[tuple[Any, ...]], left: Path, rng: random.Random) -> None:
     """Simulate a power cut after these operations, and check the result."""
-    power = Disk(before)
-    for note in notes:
-        if note[0] != "answer":
-            power.play(note)
-    power.leave(left, chance)
-    check(left, [note[1] for note in notes if note[0] == "answer"])
+    disk = SimulatedDisk(before)
+    for operation in operations:
+        if operation[0] != "acknowledged":
+            disk.replay(operation)
+    disk.cut_power(left, rng)
+    check(left, [operation[1] for operation in operations if operation[0] == "acknowledged"])
     shutil.rmtree(left)
 
 
@@ -173,7 +186,7 @@ def check(left: Path, acknowledged: list[str]) -> None:
         rows: set[str] = set()
         for sender, recipient in ((ALICE, BOB), (BOB, ALICE)):
             rows |= {row.filename for row in mail.sent(sender).messages}
-            sent = Sent(left, sender)
+            sent = AgentFiles(left, sender)
             known = {row["filename"] for row in sent.rows()}
             known |= sent.pending_filenames()
             boxes = [*mail.ls(recipient), *mail.ls(recipient, archive=True)]
@@ -188,23 +201,25 @@ def check(left: Path, acknowledged: list[str]) -> None:
 def test_sync_order(mail: Mail, monkeypatch: pytest.MonkeyPatch, catalog: Path) -> None:
     """Each file is synced before it is linked, and each directory before the next step."""
     mail.send(ALICE, BOB, "the first makes the folders")
-    noted = Noted()
+    recorder = RecordingOs()
     with monkeypatch.context() as patch:
-        patch.setattr(directories, "os", noted)
+        patch.setattr(directories, "os", recorder)
         with messages.open(catalog) as observed:
             filename = observed.send(ALICE, BOB, "hello", idempotency_key="k")
     prefix = f"{catalog}/agents/h/"
     remaining = [
-        tuple(part.removeprefix(prefix) for part in note) for note in noted.notes if note[0] != "write"
+        tuple(part.removeprefix(prefix) for part in operation)
+        for operation in recorder.operations
+        if operation[0] != "write"
     ]
     steps = []
     while remaining:
-        named = [note for note in remaining[:4] if note[0] in ("link", "rename")]
+        named = [operation for operation in remaining[:4] if operation[0] in ("link", "rename")]
         if named:
             temp, name = named[0][1:]
-            folder = os.path.dirname(name)
+            directory = os.path.dirname(name)
             drop = [] if named[0][0] == "rename" else [("unlink", temp)]
-            expected = [("create", temp), ("fsync", temp), named[0], *drop, ("fsync", folder)]
+            expected = [("create", temp), ("fsync", temp), named[0], *drop, ("fsync", directory)]
         else:
             name = remaining[0][1]
             expected = [("unlink", name), ("fsync", os.path.dirname(name))]
@@ -212,7 +227,7 @@ def test_sync_order(mail: Mail, monkeypatch: pytest.MonkeyPatch, catalog: Path) 
         del remaining[: len(expected)]
         steps.append(name.replace(filename, "FILE"))
 
-    alice = Sent(catalog, ALICE)
+    alice = AgentFiles(catalog, ALICE)
     (row,) = [row for row in alice.rows() if row["idempotencyKey"] == "k"]
     node, _ = alice.chain()[0]
     sent = "alice/resources/sent"

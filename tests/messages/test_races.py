@@ -12,7 +12,7 @@ from pathlib import Path
 from tessera import messages
 from tessera.messages import Mail
 from tessera.messages.json_rows import Partial, Since, Unavailable
-from tests.messages.ground import ALICE, BOB, Sent
+from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles
 
 LONG = "TESSERA_LONG" in os.environ
 PROCESSES, SENDS = (20, 50) if LONG else (6, 8)
@@ -28,7 +28,7 @@ with messages.open(catalog) as mail:
 """
 
 
-def crowd(catalog: Path, senders: Sequence[str]) -> list[subprocess.Popen[str]]:
+def start_senders(catalog: Path, senders: Sequence[str]) -> list[subprocess.Popen[str]]:
     """Start a process for each sender and release them together."""
     command = [sys.executable, "-c", SENDER, str(catalog)]
     return release_together([start([*command, sender, str(SENDS)]) for sender in senders])
@@ -50,7 +50,7 @@ def release_together(processes: list[subprocess.Popen[str]]) -> list[subprocess.
     return processes
 
 
-def told_by(processes: Sequence[subprocess.Popen[str]]) -> list[str]:
+def collect_output(processes: Sequence[subprocess.Popen[str]]) -> list[str]:
     """Wait for the processes and return the words that they printed."""
     printed = []
     for process in processes:
@@ -66,41 +66,43 @@ def test_many_senders_to_one_recipient(mail: Mail, catalog: Path) -> None:
     senders = [f"h.sender-{number}" for number in range(PROCESSES)]
     for sender in senders:
         mail.add_agent(sender)
-    processes = crowd(catalog, senders)
+    processes = start_senders(catalog, senders)
     seen = 0
     while any(process.poll() is None for process in processes):
         rows = mail.ls(BOB)
         assert len(rows) >= seen
         seen = len(rows)
-    printed = told_by(processes)
+    printed = collect_output(processes)
 
-    assert sorted(printed) == Sent(catalog, BOB).inbox()
+    assert sorted(printed) == AgentFiles(catalog, BOB).inbox()
     assert len({*printed}) == PROCESSES * SENDS
     for sender in senders:
-        answer = mail.sent(sender)
-        assert isinstance(answer.coverage, Since)
-        assert len(answer.messages) == SENDS
+        result = mail.sent(sender)
+        assert isinstance(result.coverage, Since)
+        assert len(result.messages) == SENDS
     assert all(report.ok for report in mail.verify())
 
 
 def test_many_processes_as_one_sender(mail: Mail, catalog: Path) -> None:
     """A concurrent reader sees a history that only grows."""
-    processes = crowd(catalog, [ALICE] * PROCESSES)
+    processes = start_senders(catalog, [ALICE] * PROCESSES)
     seen: set[str] = set()
     with messages.open(catalog) as reader:
         while any(process.poll() is None for process in processes):
-            answer = reader.sent(ALICE)
-            now = {row.filename for row in answer.messages}
+            result = reader.sent(ALICE)
+            now = {row.filename for row in result.messages}
             assert seen <= now
-            assert isinstance(answer.coverage, Since | Partial) or not now
+            assert isinstance(result.coverage, Since | Partial) or not now
             seen = now
-    printed = told_by(processes)
-    answer = mail.sent(ALICE)
+    printed = collect_output(processes)
+    result = mail.sent(ALICE)
 
-    assert isinstance(answer.coverage, Since)
-    assert not isinstance(answer.coverage, Unavailable)
-    assert sorted(printed) == sorted(row.filename for row in answer.messages) == Sent(catalog, BOB).inbox()
-    assert Sent(catalog, ALICE).head()["count"] == PROCESSES * SENDS
+    assert isinstance(result.coverage, Since)
+    assert not isinstance(result.coverage, Unavailable)
+    assert (
+        sorted(printed) == sorted(row.filename for row in result.messages) == AgentFiles(catalog, BOB).inbox()
+    )
+    assert AgentFiles(catalog, ALICE).head()["count"] == PROCESSES * SENDS
     assert all(report.ok for report in mail.verify(ALICE))
 
 
@@ -120,7 +122,7 @@ def test_threads_of_one_process(mail: Mail, catalog: Path) -> None:
             thread.join()
         assert len(os.listdir("/proc/self/fd")) == before
 
-    assert sorted(printed) == Sent(catalog, BOB).inbox()
+    assert sorted(printed) == AgentFiles(catalog, BOB).inbox()
     assert len(mail.sent(ALICE).messages) == PROCESSES * SENDS
 
 
@@ -141,7 +143,7 @@ with messages.open(sys.argv[1]) as mail:
 def test_concurrent_adds_create_one_agent(mail: Mail, catalog: Path) -> None:
     """Exactly one of the processes that add the same address succeeds."""
     command = [sys.executable, "-c", ADDER, str(catalog)]
-    printed = told_by(start_many(command, PROCESSES))
+    printed = collect_output(start_many(command, PROCESSES))
 
     assert len(printed) == len({*printed}) == 5
     assert sorted(subject.agent.known_id for subject in mail.agents().subjects[3:]) == sorted(printed)
@@ -154,8 +156,8 @@ KEYED = SENDER.replace('f"{sender} {number}")', '"the same", idempotency_key=f"k
 def test_the_same_key_from_many_processes(mail: Mail, catalog: Path) -> None:
     """All processes get the same filename for a key, and the recipient gets one copy."""
     command = [sys.executable, "-c", KEYED, str(catalog), ALICE, str(SENDS)]
-    printed = told_by(start_many(command, 4))
+    printed = collect_output(start_many(command, 4))
 
     assert len(printed) == 4 * SENDS
-    assert sorted({*printed}) == Sent(catalog, BOB).inbox()
+    assert sorted({*printed}) == AgentFiles(catalog, BOB).inbox()
     assert len({*printed}) == SENDS

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from tessera.core.errors import InvalidRequest
 from tessera.messages import Mail, message_text, naming
 from tessera.messages.sending import Draft
-from tests.messages.ground import ALICE, BOB, Sent, snapshot
+from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, snapshot
 
 BREAKERS = [
     "\n",
@@ -32,7 +32,7 @@ nasty = st.text(st.sampled_from("\n\r-: ,abx\x00\x1b\u2028é") | st.characters()
 @pytest.mark.parametrize("breaker", BREAKERS, ids=ascii)
 @pytest.mark.parametrize("field", ["subject", "in_reply_to", "tags", "idempotency_key"])
 def test_control_characters_in_headers_are_rejected(
-    mail: Mail, alice: Sent, catalog, field: str, breaker: str
+    mail: Mail, alice: AgentFiles, catalog, field: str, breaker: str
 ) -> None:
     """A line break or control character in any header field fails the send, and nothing is written."""
     forged = f"x{breaker}from-id: somebody-else"

@@ -17,10 +17,10 @@ from tessera.messages.errors import MessageCollision
 from tessera.messages.json_rows import Since
 from tessera.messages.json_rows import Unavailable as NoLedger
 from tessera.testing import World
-from tests.messages.ground import ALICE, BOB, CAROL, Sent, canonical, load, sha, snapshot
+from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, canonical, load, sha, snapshot
 
 
-def test_send_writes_exact_files(mail: Mail, alice: Sent, bob: Sent) -> None:
+def test_send_writes_exact_files(mail: Mail, alice: AgentFiles, bob: AgentFiles) -> None:
     """A send writes exactly these bytes and leaves nothing pending."""
     filename = mail.send(ALICE, BOB, "hello", subject="s", tags=["a", "b"], idempotency_key="k")
     a, b = (mail.find(address).agent.id for address in (ALICE, BOB))
@@ -64,7 +64,7 @@ def test_send_writes_exact_files(mail: Mail, alice: Sent, bob: Sent) -> None:
     assert not bob.path.exists()
 
 
-def test_modes_follow_the_umask(mail: Mail, alice: Sent, bob: Sent) -> None:
+def test_modes_follow_the_umask(mail: Mail, alice: AgentFiles, bob: AgentFiles) -> None:
     """Files and directories get the permissions that the umask allows."""
     before = os.umask(0o027)
     try:
@@ -74,7 +74,7 @@ def test_modes_follow_the_umask(mail: Mail, alice: Sent, bob: Sent) -> None:
     modes = {stat.S_IMODE(path.stat().st_mode) for path in alice.path.rglob("*") if path.is_file()}
 
     assert modes == {0o640}
-    assert stat.S_IMODE(alice.folder("commits").stat().st_mode) == 0o750
+    assert stat.S_IMODE(alice.directory("commits").stat().st_mode) == 0o750
     assert stat.S_IMODE(bob.box("inbox", filename).stat().st_mode) == 0o640
 
 
@@ -86,10 +86,10 @@ def test_reading_creates_no_files(mail: Mail, catalog: Path) -> None:
     assert mail.ls(ALICE) == []
     assert [report.ok for report in mail.verify()] == [True] * 3
     assert snapshot(catalog) == before
-    assert not Sent(catalog, ALICE).path.exists()
+    assert not AgentFiles(catalog, ALICE).path.exists()
 
 
-def test_the_same_key_gives_the_first_filename(mail: Mail, bob: Sent, world: World) -> None:
+def test_the_same_key_gives_the_first_filename(mail: Mail, bob: AgentFiles, world: World) -> None:
     """A repeated keyed send delivers nothing, even after the recipient has deleted its copy."""
     first = mail.send(ALICE, BOB, "hello", subject="s", tags=["x", "y"], idempotency_key="k")
     bob.box("inbox", first).unlink()
@@ -107,7 +107,9 @@ def test_the_same_key_gives_the_first_filename(mail: Mail, bob: Sent, world: Wor
         {"tags": ["x"]}, {"in_reply_to": "1800000000000-aaaaaa.md"},
     ],
 )  # fmt: skip
-def test_same_key_with_other_content_conflicts(mail: Mail, alice: Sent, other: dict[str, object]) -> None:
+def test_same_key_with_other_content_conflicts(
+    mail: Mail, alice: AgentFiles, other: dict[str, object]
+) -> None:
     """A different body, subject, parent message or tag order is an idempotency conflict."""
     fields = {"body": "hello", "subject": "s", "tags": ["x", "y"]}
     mail.send(ALICE, BOB, **fields, idempotency_key="k")
@@ -151,13 +153,13 @@ def test_a_freed_address_is_another_agent(mail: Mail) -> None:
     assert [row.filename for row in mail.ls(BOB)] == [second]
 
 
-def test_identical_sends_without_a_key_are_distinct(mail: Mail, bob: Sent) -> None:
+def test_identical_sends_without_a_key_are_distinct(mail: Mail, bob: AgentFiles) -> None:
     """Two identical sends without a key deliver two messages."""
     assert mail.send(ALICE, BOB, "hello") != mail.send(ALICE, BOB, "hello")
     assert len(bob.inbox()) == 2
 
 
-def test_clock_going_backwards_is_tolerated(mail: Mail, world: World, alice: Sent) -> None:
+def test_clock_going_backwards_is_tolerated(mail: Mail, world: World, alice: AgentFiles) -> None:
     """Filenames stay unique and never predate the ledger."""
     mail.send(ALICE, BOB, "one")
     world.pass_seconds(-86_400)
@@ -168,7 +170,7 @@ def test_clock_going_backwards_is_tolerated(mail: Mail, world: World, alice: Sen
     assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_out_of_range_clock_is_rejected(mail: Mail, world: World, alice: Sent) -> None:
+def test_out_of_range_clock_is_rejected(mail: Mail, world: World, alice: AgentFiles) -> None:
     """A time that does not fit in a filename fails the send before anything is pending."""
     world.now_us = 5_000_000
 
@@ -178,18 +180,23 @@ def test_out_of_range_clock_is_rejected(mail: Mail, world: World, alice: Sent) -
     assert alice.names("pending") == []
 
 
-def test_a_copy_with_other_bytes_is_a_collision(mail: Mail, alice: Sent, bob: Sent, world: World) -> None:
+def test_a_copy_with_other_bytes_is_a_collision(
+    mail: Mail, alice: AgentFiles, bob: AgentFiles, world: World
+) -> None:
     """Recovery fails if the inbox or archive has a different file of that name, and keeps the file."""
-    from tests.messages.noted import Death
-    from tests.messages.test_crashes import mortal
+    from tests.messages.fake_os import SimulatedCrash
+    from tests.messages.test_crashes import crashing_runtime
 
-    dying = mortal(world, "message.active")
-    with messages.open(mail.catalog.path, runtime=dying) as sender, pytest.raises(Death):
+    crashing = crashing_runtime(world, "message.active")
+    with messages.open(mail.catalog.path, runtime=crashing) as sender, pytest.raises(SimulatedCrash):
         sender.send(ALICE, BOB, "hello")
     filename = load(alice.active)["filename"]
-    for box, why in (("inbox", "collision with different bytes"), ("archive", "archived message differs")):
+    for box, expected_error in (
+        ("inbox", "collision with different bytes"),
+        ("archive", "archived message differs"),
+    ):
         bob.box(box, filename).write_bytes(b"other")
-        with pytest.raises(MessageCollision, match=why):
+        with pytest.raises(MessageCollision, match=expected_error):
             mail.send(ALICE, BOB, "hello")
         assert bob.box(box, filename).read_bytes() == b"other"
         bob.box(box, filename).unlink()
@@ -197,7 +204,7 @@ def test_a_copy_with_other_bytes_is_a_collision(mail: Mail, alice: Sent, bob: Se
     assert mail.send(ALICE, BOB, "hello") == filename
 
 
-def test_a_new_filename_is_never_a_known_one(mail: Mail, bob: Sent) -> None:
+def test_a_new_filename_is_never_a_known_one(mail: Mail, bob: AgentFiles) -> None:
     """Filenames in the recipient's mailboxes are skipped, and the send fails if no free one is found."""
     taken = [f"1800000000000-{suffix}.md" for suffix in ("aaaaaa", "bbbbbb")]
     draws = iter([*taken, "1800000000000-cccccc.md"])
@@ -213,7 +220,7 @@ def test_a_new_filename_is_never_a_known_one(mail: Mail, bob: Sent) -> None:
         messages.sending.naming.fresh_filename = drawn
 
 
-def test_unknown_and_retired_agents_are_rejected(mail: Mail, alice: Sent) -> None:
+def test_unknown_and_retired_agents_are_rejected(mail: Mail, alice: AgentFiles) -> None:
     """A send involving an unknown or retired agent fails before anything is written."""
     mail.retire_agent(CAROL)
     with pytest.raises(NotFound, match=r"no agent 'h.nobody' found in catalog"):
@@ -234,11 +241,11 @@ def test_sent_json_format_and_filters(mail: Mail, world: World) -> None:
     world.pass_seconds(1)
     second = mail.send(ALICE, CAROL, "two", idempotency_key="k")
     bob_id, carol_id = (mail.find(agent).agent.known_id for agent in (BOB, CAROL))
-    answer = json.loads(msgspec.json.encode(mail.sent(ALICE)))
+    result = json.loads(msgspec.json.encode(mail.sent(ALICE)))
 
-    assert list(answer) == ["coverage", "messages"]
-    assert answer["coverage"] == {"_tag": "since", "since": 1_800_000_000_000}
-    assert answer["messages"] == [
+    assert list(result) == ["coverage", "messages"]
+    assert result["coverage"] == {"_tag": "since", "since": 1_800_000_000_000}
+    assert result["messages"] == [
         {
             "filename": first,
             "ts": 1_800_000_000_000,
@@ -271,7 +278,7 @@ def test_sent_json_format_and_filters(mail: Mail, world: World) -> None:
     assert mail.sent(ALICE, since=2**64 - 1).messages == []
 
 
-def test_empty_is_not_absent(mail: Mail, bob: Sent) -> None:
+def test_empty_is_not_absent(mail: Mail, bob: AgentFiles) -> None:
     """Empty and absent header values stay distinct, in both the ledger and the inbox."""
     mail.send(ALICE, BOB, "x", subject="")
     mail.send(ALICE, BOB, "y")
@@ -283,7 +290,7 @@ def test_empty_is_not_absent(mail: Mail, bob: Sent) -> None:
     assert (foreign["idempotencyKey"], foreign["stream"], "eventId" in foreign) == ("", "", False)
 
 
-def test_unrelated_boxes_do_not_matter(mail: Mail, alice: Sent, bob: Sent, catalog: Path) -> None:
+def test_unrelated_boxes_do_not_matter(mail: Mail, alice: AgentFiles, bob: AgentFiles, catalog: Path) -> None:
     """Listing sent messages does not depend on any recipient's mailbox."""
     mail.send(ALICE, BOB, "one")
     for path in (bob.home / "resources" / "inbox").iterdir():

@@ -12,8 +12,8 @@ from tessera import messages
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.messages import Mail, directories
-from tests.messages.ground import ALICE, BOB, Sent
-from tests.messages.noted import Failing
+from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles
+from tests.messages.fake_os import FailingOs
 
 DISK_FAULTS = {
     "full": (errno.ENOSPC, True, ("unlink", "fsync")),
@@ -25,7 +25,7 @@ DISK_FAULTS = {
 
 
 def send_with_faults(
-    patch: pytest.MonkeyPatch, failing: Failing, catalog: Path, body: str, key: str | None
+    patch: pytest.MonkeyPatch, failing: FailingOs, catalog: Path, body: str, key: str | None
 ) -> str | None:
     """Send on a failing disk and return the filename, or None if the send raised Unavailable."""
     patch.setattr(directories, "os", failing)
@@ -41,8 +41,8 @@ def send_with_faults(
 def test_fault_at_every_disk_operation(
     mail: Mail,
     catalog: Path,
-    alice: Sent,
-    bob: Sent,
+    alice: AgentFiles,
+    bob: AgentFiles,
     monkeypatch: pytest.MonkeyPatch,
     fault: str,
     keyed: bool,
@@ -51,7 +51,7 @@ def test_fault_at_every_disk_operation(
     number, lasting, spared = DISK_FAULTS[fault]
     for nth in count(1):
         body, key, before = f"message {nth}", f"k{nth}" if keyed else None, {*bob.inbox()}
-        failing = Failing(nth, number, lasting=lasting, spared=spared)
+        failing = FailingOs(nth, number, lasting=lasting, spared=spared)
         with monkeypatch.context() as patch:
             filename = send_with_faults(patch, failing, catalog, body, key)
         begun = {*bob.inbox()} - before
@@ -77,7 +77,7 @@ def test_leftover_temporary_files_are_removed(
     mail.send(ALICE, BOB, "the first makes the folders")
     for nth in range(1, 40):
         with monkeypatch.context() as patch:
-            failing = Failing(nth, errno.EROFS, lasting=True, spared=("fsync",))
+            failing = FailingOs(nth, errno.EROFS, lasting=True, spared=("fsync",))
             send_with_faults(patch, failing, catalog, "hello", None)
         mail.send(ALICE, BOB, "hello")
         assert [path.name for path in catalog.rglob(f"{directories.TEMP_PREFIX}*")] == []

@@ -14,22 +14,22 @@ from tessera.messages import Mail, directories
 from tessera.messages.errors import PendingStuck
 from tessera.messages.json_rows import Partial, Since
 from tessera.testing import World
-from tests.messages.damages import relinked, row
-from tests.messages.ground import ALICE, BOB, CAROL, Sent, canonical, load, sha, snapshot
-from tests.messages.noted import Death, Noted
-from tests.messages.test_crashes import mortal
+from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, canonical, load, sha, snapshot
+from tests.messages.damage_cases import relink, row
+from tests.messages.fake_os import RecordingOs, SimulatedCrash
+from tests.messages.test_crashes import crashing_runtime
 
 
 def interrupt_send(mail: Mail, world: World, point: str) -> None:
     """Crash a send from Alice to Bob at a crash point."""
-    dying = mortal(world, point)
-    with messages.open(mail.catalog.path, runtime=dying) as sender, pytest.raises(Death):
+    crashing = crashing_runtime(world, point)
+    with messages.open(mail.catalog.path, runtime=crashing) as sender, pytest.raises(SimulatedCrash):
         sender.send(ALICE, BOB, "hello", subject="s")
 
 
 @pytest.mark.parametrize("point", ["message.pending", "message.active", "message.recipient"])
 def test_message_to_a_deleted_agent_blocks_until_abandoned(
-    mail: Mail, alice: Sent, bob: Sent, world: World, point: str
+    mail: Mail, alice: AgentFiles, bob: AgentFiles, world: World, point: str
 ) -> None:
     """Later sends fail until the stuck message is abandoned, which moves it to `abandoned/`."""
     interrupt_send(mail, world, point)
@@ -39,7 +39,7 @@ def test_message_to_a_deleted_agent_blocks_until_abandoned(
             mail.send(ALICE, CAROL, "later")
     assert isinstance(mail.sent(ALICE).coverage, Partial)
     (name,) = alice.names("pending")
-    content = (alice.folder("pending") / name).read_bytes()
+    content = (alice.directory("pending") / name).read_bytes()
     stuck = mail.stuck(ALICE)
     assert alice.names("pending") == [name]
 
@@ -48,7 +48,7 @@ def test_message_to_a_deleted_agent_blocks_until_abandoned(
     assert lost == stuck
     assert (lost.subject, lost.body, lost.delivered) == ("s", "hello\n", None)
     assert (alice.names("pending"), alice.active.exists()) == ([], False)
-    assert (alice.folder("abandoned") / name).read_bytes() == content
+    assert (alice.directory("abandoned") / name).read_bytes() == content
     later = mail.send(ALICE, CAROL, "later")
     assert [row.filename for row in mail.sent(ALICE).messages] == [later]
     assert isinstance(mail.sent(ALICE).coverage, Since)
@@ -65,7 +65,7 @@ def test_abandon_reports_whether_it_was_delivered(mail: Mail, world: World) -> N
     assert [row.filename for row in mail.ls(BOB)] == [lost.filename]
 
 
-def test_abandon_requires_a_stuck_message(mail: Mail, world: World, alice: Sent) -> None:
+def test_abandon_requires_a_stuck_message(mail: Mail, world: World, alice: AgentFiles) -> None:
     """`abandon` fails without a ledger, without a pending message, or once the row exists."""
     with pytest.raises(NotFound, match="has never sent anything"):
         mail.abandon(ALICE)
@@ -81,31 +81,31 @@ def test_abandon_requires_a_stuck_message(mail: Mail, world: World, alice: Sent)
 
 
 def test_crash_while_abandoning(
-    mail: Mail, alice: Sent, world: World, monkeypatch: pytest.MonkeyPatch
+    mail: Mail, alice: AgentFiles, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a crash at any point, the message is either still pending or abandoned."""
     for nth in range(1, 20):
         interrupt_send(mail, world, "message.active")
-        noted = Noted(nth)
-        with monkeypatch.context() as patch, suppress(Death):
-            patch.setattr(directories, "os", noted)
-            with messages.open(mail.catalog.path) as dying:
-                dying.abandon(ALICE)
+        recorder = RecordingOs(nth)
+        with monkeypatch.context() as patch, suppress(SimulatedCrash):
+            patch.setattr(directories, "os", recorder)
+            with messages.open(mail.catalog.path) as crashing:
+                crashing.abandon(ALICE)
         if isinstance(mail.sent(ALICE).coverage, Partial):
             assert mail.abandon(ALICE).subject == "s"
         assert isinstance(mail.sent(ALICE).coverage, Since)
         assert len(alice.names("abandoned")) == nth
-        if noted.left > 0:
+        if recorder.left > 0:
             break
     assert nth > 5
 
 
-def falsify_row(sent: Sent, **changes: object) -> None:
+def falsify_row(sent: AgentFiles, **changes: object) -> None:
     """Change fields of the newest row and recompute the digests that refer to it."""
     path = row(sent, -1)
     record = {**load(path), **changes}
     path.write_bytes(canonical(record))
-    relinked(sent, 0, rowDigest=sha(canonical(record)))
+    relink(sent, 0, rowDigest=sha(canonical(record)))
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def falsify_row(sent: Sent, **changes: object) -> None:
     ],
 )  # fmt: skip
 def test_inconsistent_row_fails_verification(
-    mail: Mail, alice: Sent, changes: dict[str, object], field: str
+    mail: Mail, alice: AgentFiles, changes: dict[str, object], field: str
 ) -> None:
     """A self-contradictory row is readable, as the format requires, but fails verification."""
     mail.send(ALICE, BOB, "one", subject="s")
@@ -133,7 +133,7 @@ def test_verification_changes_nothing(mail: Mail, catalog: Path, world: World) -
     """Each agent is verified separately. An in-flight message is valid, and damage hides no other report."""
     mail.send(CAROL, BOB, "one")
     interrupt_send(mail, world, "message.row")
-    Sent(catalog, CAROL).index.unlink()
+    AgentFiles(catalog, CAROL).index.unlink()
     before = snapshot(catalog)
     reports = {report.address: report for report in mail.verify()}
 
@@ -142,14 +142,14 @@ def test_verification_changes_nothing(mail: Mail, catalog: Path, world: World) -
     assert snapshot(catalog) == before
 
 
-def test_the_trust_root_is_the_head(mail: Mail, alice: Sent) -> None:
+def test_the_trust_root_is_the_head(mail: Mail, alice: AgentFiles) -> None:
     """A consistent rewrite of the head and its chain is not detected, by design."""
     mail.send(ALICE, BOB, "one")
     mail.send(ALICE, BOB, "two")
     (newest, _), (older, _) = alice.chain()
-    last = load(alice.folder("commits") / f"{newest}.json")["filename"]
-    (alice.folder("commits") / f"{newest}.json").unlink()
-    (alice.folder("messages") / f"{last}.json").unlink()
+    last = load(alice.directory("commits") / f"{newest}.json")["filename"]
+    (alice.directory("commits") / f"{newest}.json").unlink()
+    (alice.directory("messages") / f"{last}.json").unlink()
     alice.put_head(count=1, tip=older)
 
     assert len(mail.sent(ALICE).messages) == 1

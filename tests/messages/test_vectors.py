@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tessera.messages import json_rows, ledger_documents, message_text
-from tests.messages.ground import canonical, sha
+from tests.messages.catalog_helpers import canonical, sha
 
 VECTORS = json.loads((Path(__file__).parent / "vectors.json").read_text(encoding="utf-8"))
 
@@ -66,7 +66,7 @@ def test_order_of_keys_and_white_space_change_no_digest() -> None:
 def test_envelopes(vector: dict[str, Any]) -> None:
     """`sent --json` is exactly these bytes, the coverage's tag first, absent fields absent."""
     raw = vector["text"].encode()
-    answer = msgspec.json.decode(raw, type=json_rows.SentMessages)
+    result = msgspec.json.decode(raw, type=json_rows.SentMessages)
 
-    assert msgspec.json.encode(answer) == raw
+    assert msgspec.json.encode(result) == raw
     assert sha(raw) == vector["sha256"]

@@ -25,7 +25,7 @@ test_binary_files_are_found_by_key = nouns.test_binary_files_are_found_by_key
 test_large_records = nouns.test_large_records
 test_any_text_is_a_query = nouns.test_any_text_is_a_query
 test_a_text_is_found_by_any_of_its_words = nouns.test_a_text_is_found_by_any_of_its_words
-shelf = nouns.shelf
+indexed_store = nouns.indexed_store
 
 test_an_exact_match = reflexes.test_an_exact_match
 test_a_fuzzy_match = reflexes.test_a_fuzzy_match

@@ -259,16 +259,16 @@ SIGNS = [
 
 @given(query=st.text(max_size=60) | st.lists(st.sampled_from(SIGNS), max_size=12).map("".join))
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_any_text_is_a_query(shelf: Tessera, query: str) -> None:
+def test_any_text_is_a_query(indexed_store: Tessera, query: str) -> None:
     """No query text causes an error, even search operators, and every result fits the size limit."""
-    for noun in shelf.search_nouns(query):
+    for noun in indexed_store.search_nouns(query):
         assert noun.tokens <= SCENT_TOKENS_MAX
         assert 0 < noun.score <= 1
-    shelf.match_reflex(query)
+    indexed_store.match_reflex(query)
 
 
 @pytest.fixture
-def shelf(harness: StoreHarness) -> Tessera:
+def indexed_store(harness: StoreHarness) -> Tessera:
     """A store with a text of each language, reflexes and a dead end among them."""
     for name, text in TEXTS.items():
         harness.store.put_record("texts", name, {"body": text, "note": "title: (a OR b*) AND NOT \"c\" 'é'"})
@@ -277,11 +277,11 @@ def shelf(harness: StoreHarness) -> Tessera:
     return harness.store
 
 
-def test_a_text_is_found_by_any_of_its_words(shelf: Tessera) -> None:
+def test_a_text_is_found_by_any_of_its_words(indexed_store: Tessera) -> None:
     """Any space-separated token of a text finds that text."""
     for name, text in TEXTS.items():
         for word in text.split():
-            assert f"texts/{name}" in refs(shelf, word, store="texts"), word
+            assert f"texts/{name}" in refs(indexed_store, word, store="texts"), word
 
 
 def test_search_sees_only_whole_commits(harness: StoreHarness) -> None:

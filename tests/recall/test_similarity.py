@@ -15,7 +15,7 @@ from tessera.recall.plain_text import cut
 from tessera.recall.similarity import SIMILARITY_MIN, best_score
 
 
-def asked(query: str) -> list[str]:
+def query_terms(query: str) -> list[str]:
     """Return the terms that are looked up in the index."""
     return [f"{phrase.term}{'*' if phrase.is_prefix else ''}" for phrase in index_words.phrases(query)]
 
@@ -39,7 +39,7 @@ def asked(query: str) -> list[str]:
 )
 def test_query_is_split_into_terms(query: str, phrases: list[str]) -> None:
     """Text is split into words, or into bigrams for scripts without spaces. Nothing is an operator."""
-    assert asked(query) == phrases
+    assert query_terms(query) == phrases
 
 
 def test_loosening_adds_partial_terms() -> None:
@@ -69,7 +69,7 @@ def test_loosening_adds_partial_terms() -> None:
 
 def test_long_queries_are_truncated() -> None:
     """The number of terms in a query is limited."""
-    assert len(asked(" ".join(f"w{n}" for n in range(1_000)))) == WORDS_PER_QUERY_MAX
+    assert len(query_terms(" ".join(f"w{n}" for n in range(1_000)))) == WORDS_PER_QUERY_MAX
 
 
 def test_unspaced_scripts_are_indexed_as_bigrams() -> None:

@@ -56,14 +56,14 @@ class Codex:
         self._running: list[subprocess.Popen[str]] = []
         self._server: Any = None
 
-    def open(self, *words: str, folder: Path, locks: str = "", **environ: str) -> tuple[int, int]:
+    def open(self, *words: str, directory: Path, locks: str = "", **environ: str) -> tuple[int, int]:
         """Start a terminal and return its pid and port.
 
         If HOOK is set, the terminal first runs that command with PAYLOAD on stdin.
         """
         terminal = subprocess.Popen(
             [self.program, *words],
-            cwd=folder,
+            cwd=directory,
             stdout=subprocess.PIPE,
             text=True,
             env=environ | {"CODEX_HOME": str(self.home), "LOCKS": locks},
@@ -80,13 +80,13 @@ class Codex:
         self._running.remove(terminal)
 
     def loads(
-        self, thread_id: str, folder: Path, port: int | None, *, status: str = "idle", **about: Any
+        self, thread_id: str, directory: Path, port: int | None, *, status: str = "idle", **about: Any
     ) -> None:
         """Add a loaded conversation that belongs to the terminal listening on `port`."""
         state = {"type": status, "activeFlags": about.pop("flags", [])}
         self.threads[thread_id] = {
             "id": thread_id,
-            "cwd": str(folder),
+            "cwd": str(directory),
             "status": state,
             "cliVersion": "0.177.3",
             **about,

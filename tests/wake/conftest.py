@@ -40,36 +40,36 @@ def until(condition: Callable[[], Any], what: str, seconds: float = TIMEOUT_SECO
     raise AssertionError(f"waited {seconds} s for {what}")
 
 
-def repositories(folder: Path, *names: str) -> Path:
+def repositories(directory: Path, *names: str) -> Path:
     """Create a repository for each name and return the path of a gita registry that lists them."""
     rows = []
     for name in names:
-        path = folder / "repos" / name
+        path = directory / "repos" / name
         (path / ".git").mkdir(parents=True, exist_ok=True)
         rows.append(f"{path},{name},,\r\n")
-    registry = folder / "gita" / "repos.csv"
+    registry = directory / "gita" / "repos.csv"
     registry.parent.mkdir(exist_ok=True)
     registry.write_text("".join(rows), newline="")
     return registry
 
 
-class Room:
+class WakeHarness:
     """An in-process wake service with a scripted clock.
 
     All calls run on one event loop. Time passes only when the test advances it.
     """
 
-    def __init__(self, folder: Path, world: World) -> None:
+    def __init__(self, directory: Path, world: World) -> None:
         self.world = world
-        self.folder = folder
-        self.registry = repositories(folder, "api", "web")
-        (folder / "state").mkdir(exist_ok=True)
+        self.directory = directory
+        self.registry = repositories(directory, "api", "web")
+        (directory / "state").mkdir(exist_ok=True)
         self._runner = asyncio.Runner()
         self.service = self.do(self._start())
 
     async def _start(self) -> Service:
         runtime = self.world.runtime()
-        service = Service(self.folder / "state", Registry(self.registry, runtime), runtime)
+        service = Service(self.directory / "state", Registry(self.registry, runtime), runtime)
         await service.start()
         return service
 
@@ -99,7 +99,7 @@ class Room:
             "name": name,
             "repos": ["api"],
             "kind": "file",
-            "target": {"path": str(self.folder / f"{name}.txt")},
+            "target": {"path": str(self.directory / f"{name}.txt")},
         }
         return self.call("register", **{**defaults, **fields})
 
@@ -181,17 +181,17 @@ class Agent:
 class Daemon:
     """A `tessera wake serve` subprocess."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.registry = repositories(folder, "api", "web")
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.registry = repositories(directory, "api", "web")
         self.env = {
             **os.environ,
-            "TESSERA_WAKE_HOME": str(folder / "run"),
-            "TESSERA_WAKE_STATE": str(folder / "state"),
+            "TESSERA_WAKE_HOME": str(directory / "run"),
+            "TESSERA_WAKE_STATE": str(directory / "state"),
             "TESSERA_WAKE_GITA_DIR": str(self.registry.parent),
             "PYTHONWARNINGS": "error",
         }
-        self.socket = folder / "run" / "wake.sock"
+        self.socket = directory / "run" / "wake.sock"
         self.client = Client(self.socket)
         self.process: subprocess.Popen[str] | None = None
 
@@ -264,9 +264,9 @@ class Daemon:
 class Tmux:
     """A private tmux server that is stopped after the test."""
 
-    def __init__(self, folder: Path) -> None:
-        self.socket = str(folder / "t")
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.socket = str(directory / "t")
+        self.directory = directory
         self.count = 0
 
     def __call__(self, *words: str) -> str:
@@ -302,7 +302,7 @@ class Tmux:
 
     def composer(self, *options: str, **settings: Any) -> tuple[str, Log]:
         """Start `composer.py` in a pane, wait until it is drawn, and return the pane id and its log."""
-        log = Log(self.folder / f"log{self.count}")
+        log = Log(self.directory / f"log{self.count}")
         pane = self.pane(
             sys.executable, str(HERE / "composer.py"), "--log", str(log.path), *options, **settings
         )
@@ -335,7 +335,7 @@ class Log:
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
+def directory() -> Iterator[Path]:
     """Create a temporary directory whose path is short enough for Unix sockets."""
     path = Path(tempfile.mkdtemp(prefix="tw"))
     yield path
@@ -343,21 +343,21 @@ def folder() -> Iterator[Path]:
 
 
 @pytest.fixture
-def room(folder: Path, world: World) -> Iterator[Room]:
-    room = Room(folder, world)
-    yield room
-    room.close()
+def wake_harness(directory: Path, world: World) -> Iterator[WakeHarness]:
+    wake_harness = WakeHarness(directory, world)
+    yield wake_harness
+    wake_harness.close()
 
 
 @pytest.fixture
-def daemon(folder: Path) -> Iterator[Daemon]:
-    daemon = Daemon(folder)
+def daemon(directory: Path) -> Iterator[Daemon]:
+    daemon = Daemon(directory)
     yield daemon
     daemon.close()
 
 
 @pytest.fixture
-def tmux(folder: Path) -> Iterator[Tmux]:
-    tmux = Tmux(folder)
+def tmux(directory: Path) -> Iterator[Tmux]:
+    tmux = Tmux(directory)
     yield tmux
     tmux.close()

@@ -105,9 +105,9 @@ def main() -> None:
     """Run the agent in the given directory."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--seed", type=int, required=True)
-    parser.add_argument("--folder", type=Path, required=True)
+    parser.add_argument("--directory", type=Path, required=True)
     options = parser.parse_args()
-    os.chdir(options.folder)
+    os.chdir(options.directory)
     scenes = dict.fromkeys(("dialog", "hidden_cursor", "placeholder"), False)
     numbers = dict.fromkeys(("chunks", "deaf_enters", "slow_paste"), 0)
     Restless(argparse.Namespace(log="log", seed=options.seed, **scenes, **numbers)).run()

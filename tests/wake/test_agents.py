@@ -18,7 +18,7 @@ from tessera.core.errors import TesseraError
 from tessera.wake import ack_files, install_hooks
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.message_text import frame
-from tests.wake.conftest import Daemon, Room, Tmux, until
+from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.test_tmux import attach, body_of
 
 FAKE_CODEX = """#!{python}
@@ -41,29 +41,32 @@ def logged_args(log: Path) -> list[list[str]]:
     return [json.loads(line)["words"] for line in log.read_text().splitlines()] if log.exists() else []
 
 
-def test_command_endpoint_queues_a_wake_once(room: Room) -> None:
+def test_command_endpoint_queues_a_wake_once(wake_harness: WakeHarness) -> None:
     """The wake is passed as a single argument. Redelivery of an unacknowledged wake only waits again."""
-    codex = room.folder / "codex"
+    codex = wake_harness.directory / "codex"
     log = fake_program(codex)
     target = {"command": [str(codex), "queue", "--thread=t1", "--message={text}"]}
-    room.call("register", name="c", repos=["api"], kind="hook", target=target, harness="codex")
-    sent = room.send(body="$(touch x); `id`\n--flag")
-    room.step()
-    room.pass_seconds(31)
-    message = room.message(sent["message_id"])
+    wake_harness.call("register", name="c", repos=["api"], kind="hook", target=target, harness="codex")
+    sent = wake_harness.send(body="$(touch x); `id`\n--flag")
+    wake_harness.step()
+    wake_harness.pass_seconds(31)
+    message = wake_harness.message(sent["message_id"])
     assert [attempt["reason"] for attempt in message["attempts"]] == [None, "already_queued"]
     ((_, thread, text),) = logged_args(log)
     assert thread == "--thread=t1"
     assert body_of(text.removeprefix("--message=")) == "$(touch x); `id`\n--flag"
 
 
-def test_command_failures_record_a_reason(room: Room) -> None:
+def test_command_failures_record_a_reason(wake_harness: WakeHarness) -> None:
     """A non-zero exit code, a missing program and an exited owner each have their own reason."""
-    codex = room.folder / "codex"
+    codex = wake_harness.directory / "codex"
     fake_program(codex, code=3)
     reasons = {}
-    for name, command in (("fails", [str(codex), "{text}"]), ("missing", [str(room.folder / "none")])):
-        endpoint = room.call(
+    for name, command in (
+        ("fails", [str(codex), "{text}"]),
+        ("missing", [str(wake_harness.directory / "none")]),
+    ):
+        endpoint = wake_harness.call(
             "register",
             name=name,
             repos=["api"],
@@ -71,13 +74,13 @@ def test_command_failures_record_a_reason(room: Room) -> None:
             target={"command": command},
             delivery_max_attempts=1,
         )
-        sent = room.send(name, endpoint_id=endpoint["endpoint_id"])
-        room.step()
-        reasons[name] = room.message(sent["message_id"])["last_failure_reason"]
+        sent = wake_harness.send(name, endpoint_id=endpoint["endpoint_id"])
+        wake_harness.step()
+        reasons[name] = wake_harness.message(sent["message_id"])["last_failure_reason"]
     assert reasons["fails"].startswith("command_exit_3")
     assert reasons["missing"].startswith("command_not_run")
     owner = subprocess.Popen(["sleep", "60"])
-    room.call(
+    wake_harness.call(
         "register",
         name="owned",
         repos=["web"],
@@ -87,16 +90,16 @@ def test_command_failures_record_a_reason(room: Room) -> None:
     )
     owner.kill()
     owner.wait()
-    assert room.call("endpoints", repo="web")["endpoints"][0]["live_reason"] == "owner_ended"
+    assert wake_harness.call("endpoints", repo="web")["endpoints"][0]["live_reason"] == "owner_ended"
 
 
-def test_command_reads_stdin(room: Room) -> None:
+def test_command_reads_stdin(wake_harness: WakeHarness) -> None:
     """A command without a `{text}` placeholder receives the wake on stdin."""
-    out = room.folder / "stdin.txt"
+    out = wake_harness.directory / "stdin.txt"
     target = {"command": ["sh", "-c", f"cat > {out}"]}
-    room.call("register", name="c", repos=["api"], kind="hook", target=target)
-    room.send(body="by stdin")
-    room.step()
+    wake_harness.call("register", name="c", repos=["api"], kind="hook", target=target)
+    wake_harness.send(body="by stdin")
+    wake_harness.step()
     assert body_of(out.read_text()) == "by stdin"
 
 
@@ -110,7 +113,7 @@ def test_prompt_hook_acknowledges(daemon: Daemon, tmux: Tmux) -> None:
     endpoint = attach(daemon, tmux, pane, "--harness", "claude")
     sent = daemon.send("k", "hello")
     daemon.until_state(sent["message_id"], "awaiting_ack")
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")}, name="other", repos=["web"])
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")}, name="other", repos=["web"])
     other = daemon.send("k2", target_repo="web")
     daemon.until_state(other["message_id"], "awaiting_ack")
     daemon.env |= {"TMUX": f"{tmux.socket},{tmux('display-message', '-p', '#{pid}')},0", "TMUX_PANE": pane}
@@ -135,10 +138,10 @@ def test_prompt_hook_acknowledges(daemon: Daemon, tmux: Tmux) -> None:
 def test_stop_hook_reads_the_transcript(daemon: Daemon) -> None:
     """A wake received in the middle of a turn is acknowledged from the transcript when the turn ends."""
     daemon.start()
-    endpoint = daemon.register("file", {"path": str(daemon.folder / "out.txt")})
+    endpoint = daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     sent = daemon.send("k")
     daemon.until_state(sent["message_id"], "awaiting_ack")
-    transcript = daemon.folder / "transcript.jsonl"
+    transcript = daemon.directory / "transcript.jsonl"
     transcript.write_text("x" * 300_000 + json.dumps({"content": frame(sent["message_id"], "a", "b")}) + "\n")
     daemon.env["TESSERA_WAKE_ENDPOINT"] = endpoint["endpoint_id"]
     daemon.run(
@@ -162,7 +165,7 @@ def test_blocked_agent_gets_no_input(daemon: Daemon, tmux: Tmux) -> None:
 
 def test_codex_session_becomes_an_endpoint(daemon: Daemon) -> None:
     """A Codex session started in a known repository receives wakes through its own queue."""
-    bin_folder = daemon.folder / "bin"
+    bin_folder = daemon.directory / "bin"
     bin_folder.mkdir()
     log = fake_program(bin_folder / "codex")
     daemon.env["PATH"] = f"{bin_folder}:{os.environ['PATH']}"
@@ -170,7 +173,7 @@ def test_codex_session_becomes_an_endpoint(daemon: Daemon) -> None:
     start = {
         "hook_event_name": "SessionStart",
         "session_id": "thread-1",
-        "cwd": str(daemon.folder / "repos" / "api"),
+        "cwd": str(daemon.directory / "repos" / "api"),
     }
     daemon.run("hook", "codex", given=json.dumps(start))
     (endpoint,) = daemon.client.call("endpoints", live=True)["endpoints"]
@@ -198,15 +201,19 @@ esac
 def test_codex_is_called_with_the_session_environment(daemon: Daemon) -> None:
     """Wakes use the session's PATH and CODEX_HOME. A `codex exec` run does not become an endpoint."""
     daemon.start(PATH="/usr/bin:/bin")
-    codex, log = daemon.folder / "bin" / "codex", daemon.folder / "queued"
-    start = {"hook_event_name": "SessionStart", "session_id": "t1", "cwd": str(daemon.folder / "repos/api")}
+    codex, log = daemon.directory / "bin" / "codex", daemon.directory / "queued"
+    start = {
+        "hook_event_name": "SessionStart",
+        "session_id": "t1",
+        "cwd": str(daemon.directory / "repos/api"),
+    }
     codex.parent.mkdir()
     hook = shlex.join(daemon.command("hook", "codex"))
     codex.write_text(CODEX.format(log=log, payload=json.dumps(start), hook=hook))
     codex.chmod(0o755)
     env = daemon.env | {
         "PATH": f"{codex.parent}:{os.environ['PATH']}",
-        "CODEX_HOME": str(daemon.folder / "h"),
+        "CODEX_HOME": str(daemon.directory / "h"),
     }
     subprocess.run(["codex", "exec", "a task"], env=env, stdin=subprocess.DEVNULL, check=True)
     assert daemon.client.call("endpoints")["endpoints"] == []
@@ -214,17 +221,20 @@ def test_codex_is_called_with_the_session_environment(daemon: Daemon) -> None:
         until(lambda: daemon.client.call("endpoints")["endpoints"], "the session to be an endpoint")
         sent = daemon.send("k")
         until(lambda: log.exists() and log.read_text(), "the wake to be queued")
-    assert log.read_text() == f"{daemon.folder / 'h'} --thread=t1\n"
+    assert log.read_text() == f"{daemon.directory / 'h'} --thread=t1\n"
     assert sent["deduplicated"] is False
 
 
 def test_hooks_are_installed_where_the_agent_reads_them(daemon: Daemon) -> None:
     """`install-hooks` honours CLAUDE_CONFIG_DIR and CODEX_HOME."""
-    daemon.env |= {"CLAUDE_CONFIG_DIR": str(daemon.folder / "x"), "CODEX_HOME": str(daemon.folder / "y")}
+    daemon.env |= {
+        "CLAUDE_CONFIG_DIR": str(daemon.directory / "x"),
+        "CODEX_HOME": str(daemon.directory / "y"),
+    }
     daemon.run("install-hooks", "claude", "--yes")
     daemon.run("install-hooks", "codex", "--yes")
-    claude = json.loads((daemon.folder / "x" / "settings.json").read_text())["hooks"]
-    codex = json.loads((daemon.folder / "y" / "hooks.json").read_text())["hooks"]
+    claude = json.loads((daemon.directory / "x" / "settings.json").read_text())["hooks"]
+    codex = json.loads((daemon.directory / "y" / "hooks.json").read_text())["hooks"]
     assert set(codex) - set(claude) == {"Interrupt"}
     assert codex["SessionEnd"][0]["hooks"][0]["timeout"] == 3
 
@@ -241,7 +251,7 @@ def test_a_hook_never_fails(daemon: Daemon, given: str) -> None:
 @pytest.mark.parametrize("harness", ["claude", "codex"])
 def test_hooks_are_installed_and_removed(daemon: Daemon, harness: str) -> None:
     """Installation shows a preview, keeps other hooks, is idempotent and can be undone exactly."""
-    path = daemon.folder / "settings.json"
+    path = daemon.directory / "settings.json"
     before = {"model": "x", "hooks": {"Stop": [{"hooks": [{"type": "command", "command": "beep"}]}]}}
     path.write_text(json.dumps(before))
     path.chmod(0o640)
@@ -260,9 +270,9 @@ def test_hooks_are_installed_and_removed(daemon: Daemon, harness: str) -> None:
 
 
 @pytest.mark.parametrize("content", ["{", "[]", '{"hooks": []}', '{"hooks": {"Stop": {}}}'])
-def test_malformed_settings_are_not_overwritten(folder: Path, content: str) -> None:
+def test_malformed_settings_are_not_overwritten(directory: Path, content: str) -> None:
     """A settings file with an unexpected structure is rejected and left unchanged."""
-    path = folder / "settings.json"
+    path = directory / "settings.json"
     path.write_text(content)
     with pytest.raises(TesseraError) as raised:
         install_hooks.installed(agent_files.json_object(path), "claude")
@@ -276,7 +286,7 @@ def test_mcp_tool_acknowledges(daemon: Daemon) -> None:
     from mcp.client.stdio import stdio_client
 
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     sent = daemon.send("k")
     command, *rest = daemon.command("mcp")
 
@@ -306,10 +316,10 @@ def test_file_in_the_workspace_acknowledges(daemon: Daemon) -> None:
     Symlinks and files for another repository's wakes are ignored.
     """
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
-    daemon.register("file", {"path": str(daemon.folder / "web.txt")}, name="w", repos=["web"])
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
+    daemon.register("file", {"path": str(daemon.directory / "web.txt")}, name="w", repos=["web"])
     sent, other = daemon.send("k"), daemon.send("k2", target_repo="web")
-    api = daemon.folder / "repos" / "api"
+    api = daemon.directory / "repos" / "api"
     unrelated = ack_files.leave(api, other["message_id"])
     (api / ".tessera" / "acks" / "m_ffffffffffffffff").symlink_to("/etc/passwd")
     left = ack_files.leave(api, sent["message_id"])
@@ -336,21 +346,24 @@ main(["wake", "ack", "m_0123456789abcdef"])
     ran = subprocess.run(
         [sys.executable, "-c", code],
         env=daemon.env,
-        cwd=daemon.folder,
+        cwd=daemon.directory,
         capture_output=True,
         text=True,
         check=False,
     )
     assert (ran.returncode, ran.stdout) == (0, "m_0123456789abcdef left\n"), ran.stderr
-    assert (daemon.folder / ".tessera" / "acks" / "m_0123456789abcdef").exists()
+    assert (daemon.directory / ".tessera" / "acks" / "m_0123456789abcdef").exists()
 
 
-def test_invalid_acknowledgements_are_rejected(room: Room) -> None:
+def test_invalid_acknowledgements_are_rejected(wake_harness: WakeHarness) -> None:
     """An unknown wake cannot be acknowledged, and the note's size limit is measured in bytes."""
-    room.file_endpoint()
-    sent = room.send()
+    wake_harness.file_endpoint()
+    sent = wake_harness.send()
     with pytest.raises(NotFound):
-        room.call("ack", message_id="m_0000000000000000")
+        wake_harness.call("ack", message_id="m_0000000000000000")
     with pytest.raises(InvalidRequest):
-        room.call("ack", message_id=sent["message_id"], note="\u00e9" * 257)
-    assert room.call("ack", message_id=sent["message_id"], note="\u00e9" * 256, by="me")["already"] is False
+        wake_harness.call("ack", message_id=sent["message_id"], note="\u00e9" * 257)
+    assert (
+        wake_harness.call("ack", message_id=sent["message_id"], note="\u00e9" * 256, by="me")["already"]
+        is False
+    )

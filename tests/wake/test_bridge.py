@@ -32,14 +32,14 @@ wake = "web"
 def bridged(daemon: Daemon) -> Daemon:
     """Start a daemon with an endpoint for each repository, and write a rules file."""
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "api.txt")}, delivery_ack_mode="injected")
-    daemon.register("file", {"path": str(daemon.folder / "web.txt")}, name="w", repos=["web"])
-    (daemon.folder / "rules.toml").write_text(RULES)
+    daemon.register("file", {"path": str(daemon.directory / "api.txt")}, delivery_ack_mode="injected")
+    daemon.register("file", {"path": str(daemon.directory / "web.txt")}, name="w", repos=["web"])
+    (daemon.directory / "rules.toml").write_text(RULES)
     return daemon
 
 
 def run_bridge(daemon: Daemon, *options: str, code: int = 0) -> str:
-    store, rules = str(daemon.folder / "work.db"), str(daemon.folder / "rules.toml")
+    store, rules = str(daemon.directory / "work.db"), str(daemon.directory / "rules.toml")
     return daemon.run("bridge", "--store", store, "--rules", rules, "--once", *options, code=code).stderr
 
 
@@ -48,8 +48,8 @@ def test_missing_store_is_not_created(bridged: Daemon) -> None:
     stderr = run_bridge(bridged, code=1)
 
     assert "not_found" in stderr
-    assert f"there is no store at {bridged.folder / 'work.db'}" in stderr
-    assert not (bridged.folder / "work.db").exists()
+    assert f"there is no store at {bridged.directory / 'work.db'}" in stderr
+    assert not (bridged.directory / "work.db").exists()
 
 
 def bodies(daemon: Daemon, repo: str) -> list[str]:
@@ -59,7 +59,7 @@ def bodies(daemon: Daemon, repo: str) -> list[str]:
 
 def test_each_event_sends_one_wake(bridged: Daemon) -> None:
     """Rules match by queue and by kind. A restart sends no duplicates, even if the cursor was lost."""
-    with tessera.open(str(bridged.folder / "work.db")) as store:
+    with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review", heartbeat_seconds=1)
         store.define_queue("other")
         store.enqueue(queue="review", kind="quick", brief={}, task_id="t1")
@@ -81,7 +81,7 @@ def test_each_event_sends_one_wake(bridged: Daemon) -> None:
     ]
     assert bodies(bridged, "web") == ["Task t3 on queue review: resumed."]
     run_bridge(bridged)
-    (state_file,) = (bridged.folder / "state").glob("bridge-*.json")
+    (state_file,) = (bridged.directory / "state").glob("bridge-*.json")
     state_file.unlink()
     run_bridge(bridged, "--from-start")
     assert bridged.client.call("history")["high_water"] == 5
@@ -89,7 +89,7 @@ def test_each_event_sends_one_wake(bridged: Daemon) -> None:
 
 def test_new_bridge_skips_earlier_events(bridged: Daemon) -> None:
     """Without --from-start, events from before the first run send no wakes."""
-    with tessera.open(str(bridged.folder / "work.db")) as store:
+    with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review")
         store.enqueue(queue="review", kind="quick", brief={})
         run_bridge(bridged)
@@ -103,7 +103,7 @@ def test_wakes_wait_for_an_endpoint(bridged: Daemon) -> None:
     """An undeliverable wake is sent once an endpoint exists, and does not block other wakes."""
     for endpoint in bridged.client.call("endpoints", repo="web")["endpoints"]:
         bridged.client.call("detach", endpoint_id=endpoint["endpoint_id"])
-    with tessera.open(str(bridged.folder / "work.db")) as store:
+    with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review")
         store.enqueue(queue="review", kind="deep", brief={}, task_id="t1")
         lease = store.claim("review", "w")
@@ -111,7 +111,7 @@ def test_wakes_wait_for_an_endpoint(bridged: Daemon) -> None:
         store.resume("t1", {})
     run_bridge(bridged, "--from-start")
     assert (len(bodies(bridged, "api")), len(bodies(bridged, "web"))) == (2, 0)
-    bridged.register("file", {"path": str(bridged.folder / "web.txt")}, name="w2", repos=["web"])
+    bridged.register("file", {"path": str(bridged.directory / "web.txt")}, name="w2", repos=["web"])
     run_bridge(bridged)
     assert (len(bodies(bridged, "api")), len(bodies(bridged, "web"))) == (2, 1)
 
@@ -119,15 +119,15 @@ def test_wakes_wait_for_an_endpoint(bridged: Daemon) -> None:
 def test_fixable_errors_keep_a_wake_waiting(bridged: Daemon, caplog: pytest.LogCaptureFixture) -> None:
     """A wake waits while the endpoint is ambiguous or gita lacks the repository. This is logged once."""
     registry = bridged.registry.read_text()
-    second = bridged.register("file", {"path": str(bridged.folder / "second.txt")}, name="second")
-    with tessera.open(str(bridged.folder / "work.db")) as store:
+    second = bridged.register("file", {"path": str(bridged.directory / "second.txt")}, name="second")
+    with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review")
         bridge = Bridge(
             bridged.client,
-            load_rules(bridged.folder / "rules.toml"),
+            load_rules(bridged.directory / "rules.toml"),
             store.events,
             str,
-            bridged.folder / "state",
+            bridged.directory / "state",
         )
         bridge.begin(at_start=False)
         store.enqueue(queue="review", kind="quick", brief={}, task_id="t1")
@@ -145,19 +145,19 @@ def test_fixable_errors_keep_a_wake_waiting(bridged: Daemon, caplog: pytest.LogC
 
 def test_crash_before_saving_the_cursor_sends_no_duplicates(bridged: Daemon) -> None:
     """A bridge that crashes after sending its wakes does not send them again."""
-    with tessera.open(str(bridged.folder / "work.db")) as store:
+    with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review")
         store.enqueue(queue="review", kind="quick", brief={})
         arguments = (
             bridged.client,
-            load_rules(bridged.folder / "rules.toml"),
+            load_rules(bridged.directory / "rules.toml"),
             store.events,
             lambda task_id: store.task(task_id).kind,
-            bridged.folder / "state",
+            bridged.directory / "state",
         )
         first = Bridge(*arguments)
         first.begin(at_start=True)
-        kept = next((bridged.folder / "state").glob("bridge-*.json"))
+        kept = next((bridged.directory / "state").glob("bridge-*.json"))
         before = kept.read_bytes()
         first.step()
         kept.write_bytes(before)
@@ -167,11 +167,11 @@ def test_crash_before_saving_the_cursor_sends_no_duplicates(bridged: Daemon) -> 
 
 def test_damaged_state_file_is_reported(bridged: Daemon) -> None:
     """The error names the file, and deleting the file causes no duplicate wakes."""
-    with tessera.open(str(bridged.folder / "work.db")) as store:
+    with tessera.open(str(bridged.directory / "work.db")) as store:
         store.define_queue("review")
         store.enqueue(queue="review", kind="quick", brief={})
     run_bridge(bridged, "--from-start")
-    (state_file,) = (bridged.folder / "state").glob("bridge-*.json")
+    (state_file,) = (bridged.directory / "state").glob("bridge-*.json")
     state_file.write_bytes(b"")
 
     assert f"state file {state_file} is damaged" in run_bridge(bridged, code=1)
@@ -181,11 +181,11 @@ def test_damaged_state_file_is_reported(bridged: Daemon) -> None:
     assert len(bodies(bridged, "api")) == 1
 
 
-def test_state_file_name_is_stable(folder: Path) -> None:
+def test_state_file_name_is_stable(directory: Path) -> None:
     """The state file's name is derived from the store's first event and must never change."""
     line = Event(1, "2026-12-24T14:56:23.917675Z", "queue_defined", "builds", None, None, None, None, None)
-    Bridge(Client(folder / "none"), [], lambda after, limit: [line], str, folder).begin(at_start=True)
-    assert [path.name for path in folder.iterdir()] == ["bridge-0cd16e50c83a0d77.json"]
+    Bridge(Client(directory / "none"), [], lambda after, limit: [line], str, directory).begin(at_start=True)
+    assert [path.name for path in directory.iterdir()] == ["bridge-0cd16e50c83a0d77.json"]
 
 
 @pytest.mark.parametrize(
@@ -203,12 +203,12 @@ def test_state_file_name_is_stable(folder: Path) -> None:
         ("not toml", "toml"),
     ],
 )
-def test_invalid_rules_are_rejected(folder: Path, text: str, expected: str) -> None:
+def test_invalid_rules_are_rejected(directory: Path, text: str, expected: str) -> None:
     """The error names the missing, unknown, duplicated or misspelt item."""
-    path = folder / "rules.toml"
+    path = directory / "rules.toml"
     path.write_text(text)
     with pytest.raises(InvalidRequest) as raised:
         load_rules(path)
     assert expected in raised.value.detail
     with pytest.raises(InvalidRequest):
-        load_rules(folder / "none.toml")
+        load_rules(directory / "none.toml")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.wake.conftest import Daemon, Room
+from tests.wake.conftest import Daemon, WakeHarness
 
 
 def ids(capture: Path) -> list[str]:
@@ -25,16 +25,16 @@ def test_replaying_the_live_capture_sends_each_wake_once(daemon: Daemon) -> None
     This also holds for a copy that contains the replayed wakes.
     """
     daemon.start()
-    out = daemon.folder / "out.txt"
+    out = daemon.directory / "out.txt"
     daemon.register("file", {"path": str(out)}, delivery_ack_mode="injected")
     sent = [daemon.send(f"k{number}", f"hello {number}") for number in range(2)]
-    capture = daemon.folder / "state" / "capture.jsonl"
+    capture = daemon.directory / "state" / "capture.jsonl"
 
     assert replay_counts(daemon, capture, "--dry-run") == {"would_send": 2}
     assert replay_counts(daemon, capture) == {"sent": 2}
     assert replay_counts(daemon, capture, "--dry-run") == {"deduplicated": 4}
     assert replay_counts(daemon, capture) == {"deduplicated": 4}
-    copy = shutil.copy(capture, daemon.folder / "copy.jsonl")
+    copy = shutil.copy(capture, daemon.directory / "copy.jsonl")
     assert replay_counts(daemon, copy) == {"deduplicated": 4}
 
     assert ids(capture)[:2] == [message["message_id"] for message in sent]
@@ -45,14 +45,14 @@ def test_replaying_the_live_capture_sends_each_wake_once(daemon: Daemon) -> None
 def test_chain_of_replays_counts_as_one_wake(daemon: Daemon) -> None:
     """A wake that was replayed repeatedly, each time keyed by the previous id, is sent only once."""
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     wake = {"client_id": "cli", "sender_repo": "operator", "target_repo": "api", "body": "once"}
     lines = [wake | {"message_id": "m_0", "idempotency_key": "k"}]
     lines += [
         wake | {"client_id": "tamq-replay", "message_id": f"m_{n}", "idempotency_key": f"m_{n - 1}"}
         for n in range(1, 5)
     ]
-    path = daemon.folder / "loop.jsonl"
+    path = daemon.directory / "loop.jsonl"
     path.write_text("".join(json.dumps(line) + "\n" for line in lines))
 
     assert replay_counts(daemon, path, "--dry-run") == {"would_send": 1, "deduplicated": 4}
@@ -62,8 +62,8 @@ def test_chain_of_replays_counts_as_one_wake(daemon: Daemon) -> None:
 def test_dry_run_predicts_the_replay(daemon: Daemon) -> None:
     """A dry run reports the same errors as a replay and stores nothing. A BOM and CRLF are accepted."""
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
-    path = daemon.folder / "lines.jsonl"
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
+    path = daemon.directory / "lines.jsonl"
     wake = {"sender_repo": "operator", "target_repo": "api", "body": "x"}
     lines = [wake, wake | {"target_repo": "nosuch"}, wake | {"target_repo": "web"}, wake | {"body": " "}]
     path.write_text("\ufeff" + "".join(json.dumps(line) + "\r\n" for line in lines), newline="")
@@ -86,16 +86,16 @@ def test_dry_run_predicts_the_replay(daemon: Daemon) -> None:
     [b"\n", b"\n\n  \n", b"a note of mine\n", b'{"message_id": "m_elsewhere"}\n', b'{"message_id": 7}\n',
      b"[1]\n", b"\xff\xfe\n", b'{"message_id": "m_cut', b"\n{"],
 )  # fmt: skip
-def test_trailing_garbage_is_tolerated(room: Room, tail: bytes) -> None:
+def test_trailing_garbage_is_tolerated(wake_harness: WakeHarness, tail: bytes) -> None:
     """The service starts and neither loses nor duplicates a line, whatever ends the capture file."""
-    room.file_endpoint()
-    sent = [room.send("k1")["message_id"], room.send("k2")["message_id"]]
-    capture = room.folder / "state" / "capture.jsonl"
+    wake_harness.file_endpoint()
+    sent = [wake_harness.send("k1")["message_id"], wake_harness.send("k2")["message_id"]]
+    capture = wake_harness.directory / "state" / "capture.jsonl"
     with capture.open("ab") as file:
         file.write(tail)
 
-    room.reopen()
-    sent.append(room.send("k3")["message_id"])
+    wake_harness.reopen()
+    sent.append(wake_harness.send("k3")["message_id"])
 
     lines = capture.read_bytes().splitlines()
     assert [line for line in lines if b'"idempotency_key"' in line] == [
@@ -104,32 +104,34 @@ def test_trailing_garbage_is_tolerated(room: Room, tail: bytes) -> None:
     assert [capture.read_bytes().count(message.encode()) for message in sent] == [1, 1, 1]
 
 
-def test_missing_final_newline_is_tolerated(room: Room) -> None:
+def test_missing_final_newline_is_tolerated(wake_harness: WakeHarness) -> None:
     """No line is lost if an editor strips the final newline."""
-    room.file_endpoint()
-    first = room.send("k1")["message_id"]
-    capture = room.folder / "state" / "capture.jsonl"
+    wake_harness.file_endpoint()
+    first = wake_harness.send("k1")["message_id"]
+    capture = wake_harness.directory / "state" / "capture.jsonl"
     capture.write_bytes(capture.read_bytes().rstrip(b"\n"))
-    room.reopen()
+    wake_harness.reopen()
     assert ids(capture) == [first]
-    second = room.send("k2")["message_id"]
+    second = wake_harness.send("k2")["message_id"]
     assert ids(capture) == [first, second]
 
 
-def test_unwritable_capture_does_not_block_wakes(room: Room, caplog: pytest.LogCaptureFixture) -> None:
+def test_unwritable_capture_does_not_block_wakes(
+    wake_harness: WakeHarness, caplog: pytest.LogCaptureFixture
+) -> None:
     """The error is logged, and the missing lines are written in order once the file is writable."""
-    room.file_endpoint()
-    capture = room.folder / "state" / "capture.jsonl"
-    sent = [room.send("k1")["message_id"]]
+    wake_harness.file_endpoint()
+    capture = wake_harness.directory / "state" / "capture.jsonl"
+    sent = [wake_harness.send("k1")["message_id"]]
     backup = capture.rename(capture.with_suffix(".aside"))
     capture.mkdir()
-    sent.append(room.send("k2")["message_id"])
-    room.reopen()
-    sent.append(room.send("k3")["message_id"])
+    sent.append(wake_harness.send("k2")["message_id"])
+    wake_harness.reopen()
+    sent.append(wake_harness.send("k3")["message_id"])
     assert f"cannot write the capture file {capture}: Is a directory" in caplog.text
 
     capture.rmdir()
     backup.rename(capture)
-    sent.append(room.send("k4")["message_id"])
+    sent.append(wake_harness.send("k4")["message_id"])
 
     assert ids(capture) == sent

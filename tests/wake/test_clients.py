@@ -25,7 +25,7 @@ from tests.wake.conftest import Daemon
 def test_subscription_streams_events_and_resumes(daemon: Daemon) -> None:
     """A subscriber sees a wake's events without its body, and can resume from any sequence number."""
     daemon.start()
-    endpoint = daemon.register("file", {"path": str(daemon.folder / "out.txt")})
+    endpoint = daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     events = daemon.client.follow(after=0)
     assert next(events)["subscribed"]
     sent = daemon.send("k", "the secret text")
@@ -56,7 +56,7 @@ def test_adapter_is_idempotent(daemon: Daemon) -> None:
     request = WakeRequest("api", "look at it", "lease-1", "trigger-1", metadata={"why": "ready"})
     with pytest.raises(Unavailable):
         adapter.wake(request)
-    first = daemon.register("file", {"path": str(daemon.folder / "one.txt")}, name="one")
+    first = daemon.register("file", {"path": str(daemon.directory / "one.txt")}, name="one")
     receipt = adapter.wake(request)
     assert (receipt.endpoint_id, receipt.deduplicated) == (first["endpoint_id"], False)
     daemon.until_state(receipt.message_id, "awaiting_ack")
@@ -67,7 +67,7 @@ def test_adapter_is_idempotent(daemon: Daemon) -> None:
     message = daemon.message(receipt.message_id)
     assert message["metadata"] == {"why": "ready", "lease_id": "lease-1", "trigger_id": "trigger-1"}
     assert (message["correlation_id"], message["sender_repo"]) == ("trigger-1", "coordination-engine")
-    second = daemon.register("file", {"path": str(daemon.folder / "two.txt")}, name="two")
+    second = daemon.register("file", {"path": str(daemon.directory / "two.txt")}, name="two")
     other = WakeRequest("api", "next", "lease-2", "trigger-2")
     with pytest.raises(AmbiguousEndpoint):
         adapter.wake(other)
@@ -86,7 +86,7 @@ def test_adapter_retry_returns_the_original_message(daemon: Daemon) -> None:
     daemon.start()
     adapter = CoordinationEngineAdapter(daemon.socket)
     done, waiting = (WakeRequest("api", "do it", f"lease-{n}", "trigger") for n in (1, 2))
-    old = daemon.register("file", {"path": str(daemon.folder / "old.txt")}, name="old")
+    old = daemon.register("file", {"path": str(daemon.directory / "old.txt")}, name="old")
     first = adapter.wake(done)
     daemon.client.call("ack", message_id=first.message_id)
     second = adapter.wake(waiting)
@@ -96,7 +96,7 @@ def test_adapter_retry_returns_the_original_message(daemon: Daemon) -> None:
     again = adapter.wake(done)
     assert (again.message_id, again.deduplicated, again.state) == (first.message_id, True, "acknowledged")
     assert adapter.wake(waiting).message_id == second.message_id
-    new = daemon.register("file", {"path": str(daemon.folder / "new.txt")}, name="new")
+    new = daemon.register("file", {"path": str(daemon.directory / "new.txt")}, name="new")
     moved = adapter.wake(waiting)
     assert (moved.message_id, moved.endpoint_id, moved.rebound) == (
         second.message_id,
@@ -104,7 +104,7 @@ def test_adapter_retry_returns_the_original_message(daemon: Daemon) -> None:
         True,
     )
     daemon.until_state(second.message_id, "awaiting_ack")
-    assert "\ndo it\n" in (daemon.folder / "new.txt").read_text()
+    assert "\ndo it\n" in (daemon.directory / "new.txt").read_text()
     with pytest.raises(UnknownRepo, match="gita add"):
         adapter.wake(WakeRequest("nope", "do it", "lease-3", "trigger"))
 
@@ -118,7 +118,7 @@ def test_adapter_retry_returns_the_original_message(daemon: Daemon) -> None:
 )
 def test_client_stops_before_admission(daemon: Daemon, pong: dict, error_type: type[Exception]) -> None:
     """A client sends nothing after the ping if the major version differs or a capability is missing."""
-    (daemon.folder / "run").mkdir(mode=0o700)
+    (daemon.directory / "run").mkdir(mode=0o700)
     with socket.socket(socket.AF_UNIX) as other:
         other.bind(str(daemon.socket))
         other.listen(8)
@@ -143,12 +143,12 @@ def test_client_stops_before_admission(daemon: Daemon, pong: dict, error_type: t
 def test_capture_and_replay(daemon: Daemon) -> None:
     """Every admitted wake is captured, replay is idempotent, and startup restores truncated lines."""
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
-    capture = daemon.folder / "state" / "capture.jsonl"
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
+    capture = daemon.directory / "state" / "capture.jsonl"
     sent = [daemon.send(f"k{number}", f"body {number}") for number in range(3)]
     lines = [json.loads(line) for line in capture.read_text().splitlines()]
     assert [line["message_id"] for line in lines] == [message["message_id"] for message in sent]
-    copy = daemon.folder / "copy.jsonl"
+    copy = daemon.directory / "copy.jsonl"
     foreign = '{"sender_repo": "operator", "target_repo": "api", "body": "from elsewhere"}'
     copy.write_text(capture.read_text() + '{"body": "no sender"}\n' + foreign + "\n")
     dry = daemon.run("replay", str(copy), "--dry-run", "--json", code=1)

@@ -32,7 +32,7 @@ def program(tmp_path: Path) -> Iterator[Codex]:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     found = tmp_path / "api"
     found.mkdir()
     return found
@@ -57,23 +57,23 @@ def user_message(text: str) -> dict[str, object]:
     }
 
 
-def test_only_the_displayed_conversation_is_a_session(program: Codex, folder: Path) -> None:
+def test_only_the_displayed_conversation_is_a_session(program: Codex, directory: Path) -> None:
     """Closed, replaced, ephemeral and subagent conversations are not sessions.
 
     The server keeps listing a conversation for a minute after its terminal exits or starts a new one.
     """
     program.serve()
-    pid, port = program.open(folder=folder)
-    ended, old_port = program.open(folder=folder)
+    pid, port = program.open(directory=directory)
+    ended, old_port = program.open(directory=directory)
     program.end(ended)
-    program.loads("ended", folder, old_port)
-    program.loads("before-new", folder, port)
+    program.loads("ended", directory, old_port)
+    program.loads("before-new", directory, port)
     os.utime(program.home / "thread-writer-locks" / "before-new.lock", (1, 1))
-    program.loads("shown", folder, port)
-    program.loads("a-title", folder, port, ephemeral=True)
-    program.loads("a-helper", folder, port, parentThreadId="shown")
+    program.loads("shown", directory, port)
+    program.loads("a-title", directory, port, ephemeral=True)
+    program.loads("a-helper", directory, port, parentThreadId="shown")
     [session] = found(program)
-    assert (session.name, session.pid, session.folder) == ("codex shown", pid, str(folder))
+    assert (session.name, session.pid, session.folder) == ("codex shown", pid, str(directory))
     assert (session.status, session.home, session.version) == ("idle", str(program.home), "0.177.3")
 
 
@@ -86,38 +86,38 @@ def test_only_the_displayed_conversation_is_a_session(program: Codex, folder: Pa
     ],
 )
 def test_status_comes_from_the_server(
-    program: Codex, folder: Path, status: str, flags: list[str], expected: str
+    program: Codex, directory: Path, status: str, flags: list[str], expected: str
 ) -> None:
     """A running turn is busy, a pending approval is blocked, and a failed turn is idle."""
     program.serve()
-    _, port = program.open(folder=folder)
-    program.loads("t", folder, port, status=status, flags=flags)
+    _, port = program.open(directory=directory)
+    program.loads("t", directory, port, status=status, flags=flags)
     assert [session.status for session in found(program)] == [expected]
 
 
-def test_session_without_a_port_is_matched_by_directory(program: Codex, folder: Path) -> None:
+def test_session_without_a_port_is_matched_by_directory(program: Codex, directory: Path) -> None:
     """A conversation counts as open while a terminal runs in its directory."""
     program.serve()
-    pid, _ = program.open(folder=folder)
-    program.loads("t", folder, None)
-    program.loads("elsewhere", folder.parent, None)
+    pid, _ = program.open(directory=directory)
+    program.loads("t", directory, None)
+    program.loads("elsewhere", directory.parent, None)
     assert [(session.session_id, session.pid) for session in found(program)] == [("t", pid)]
 
 
-def test_terminal_without_a_server_is_found_by_its_lock_file(program: Codex, folder: Path) -> None:
+def test_terminal_without_a_server_is_found_by_its_lock_file(program: Codex, directory: Path) -> None:
     """The session accepts wakes only after the user's first message, and reports that as the reason.
 
     `codex exec` also holds a lock file, but is excluded because it drops queued messages.
     """
-    pid, _ = program.open("--no-daemon", folder=folder, locks="t a-helper before-new")
+    pid, _ = program.open("--no-daemon", directory=directory, locks="t a-helper before-new")
     os.utime(program.home / "thread-writer-locks" / "before-new.lock", (1, 1))
     program.writes("a-helper", {"type": "session_meta", "payload": {"source": {"subagent": "review"}}})
-    program.open("exec", "do it", folder=folder, locks="once")
+    program.open("exec", "do it", directory=directory, locks="once")
     [session] = found(program)
-    assert (session.name, session.pid, session.folder) == ("codex t", pid, str(folder))
+    assert (session.name, session.pid, session.folder) == ("codex t", pid, str(directory))
     assert deliver(session) == Result(states.NOT_READY, "no_first_message")
     assert program.queued() == []
-    elsewhere = folder.parent / "elsewhere"
+    elsewhere = directory.parent / "elsewhere"
     program.writes(
         "t", {"type": "session_meta", "payload": {"cwd": str(elsewhere), "cli_version": "0.177.3"}}
     )
@@ -125,11 +125,11 @@ def test_terminal_without_a_server_is_found_by_its_lock_file(program: Codex, fol
     assert (session.folder, session.version) == (str(elsewhere), "0.177.3")
 
 
-def test_delivery_uses_the_session_executable_and_home(program: Codex, folder: Path) -> None:
+def test_delivery_uses_the_session_executable_and_home(program: Codex, directory: Path) -> None:
     """The service's PATH and CODEX_HOME are ignored. A message that Codex rejects is not delivered."""
     program.serve()
-    pid, port = program.open(folder=folder)
-    program.loads("t", folder, port)
+    pid, port = program.open(directory=directory)
+    program.loads("t", directory, port)
     [session] = found(program)
     session = _with_program(session, program)
     assert deliver(session) == Result(states.WRITTEN)
@@ -143,23 +143,23 @@ def test_delivery_uses_the_session_executable_and_home(program: Codex, folder: P
     assert deliver(session) == Result(states.LOST, "owner_ended")
 
 
-def test_wake_is_taken_once_it_is_in_the_transcript(program: Codex, folder: Path) -> None:
+def test_wake_is_taken_once_it_is_in_the_transcript(program: Codex, directory: Path) -> None:
     """Codex writes the wake to the transcript when the turn starts."""
-    program.open("--no-daemon", folder=folder, locks="t")
+    program.open("--no-daemon", directory=directory, locks="t")
     [session] = found(program)
     assert taken(session, ONE, TWO) == set()
     program.writes("t", {"type": "session_meta", "payload": {}}, user_message(frame(ONE, "web", "Look")))
     assert taken(session, ONE, TWO) == {ONE}
 
 
-def test_wake_held_in_the_queue_is_started(program: Codex, folder: Path) -> None:
+def test_wake_held_in_the_queue_is_started(program: Codex, directory: Path) -> None:
     """A wake is started when Codex pauses its queue after an interrupted turn.
 
     A queue that also contains the user's own messages is left alone.
     """
     program.serve()
-    _, port = program.open(folder=folder)
-    program.loads("t", folder, port)
+    _, port = program.open(directory=directory)
+    program.loads("t", directory, port)
     [session] = found(program)
     first, second = frame(ONE, "web", "Look"), frame(TWO, "web", "Look again")
     program.queues["t"] = [first, "my own words"]
@@ -172,12 +172,12 @@ def test_wake_held_in_the_queue_is_started(program: Codex, folder: Path) -> None
     assert program.started == [first]
 
 
-def test_unknown_protocol_is_reported(program: Codex, folder: Path, daemon: Daemon) -> None:
+def test_unknown_protocol_is_reported(program: Codex, directory: Path, daemon: Daemon) -> None:
     """`wake doctor` reports an unsupported method, and reports nothing if no server is running."""
     assert codex.diagnose(program.home) is None
     program.serve()
-    _, port = program.open(folder=folder)
-    program.loads("t", folder, port)
+    _, port = program.open(directory=directory)
+    program.loads("t", directory, port)
     assert codex.diagnose(program.home) is None
     program.unknown.add("thread/loaded/list")
     complaint = codex.diagnose(program.home) or ""
@@ -199,7 +199,7 @@ def test_hooks_run_by_the_server_ignore_inherited_endpoint(program: Codex, daemo
     The server inherits that environment from the terminal that started it.
     """
     daemon.start()
-    endpoint_id = daemon.register("file", {"path": str(daemon.folder / "out.txt")})["endpoint_id"]
+    endpoint_id = daemon.register("file", {"path": str(daemon.directory / "out.txt")})["endpoint_id"]
     payload = json.dumps({"hook_event_name": "PermissionRequest", "session_id": "elsewhere", "cwd": "/"})
     hook = [program.program, "app-server", *daemon.command("hook", "codex")]
 
@@ -218,16 +218,16 @@ def test_older_codex_is_registered_by_its_hook(program: Codex, daemon: Daemon) -
     The service calls it by full path and with its own CODEX_HOME. `codex exec` is not an endpoint.
     """
     daemon.start(PATH=os.defpath)
-    folder = daemon.folder / "repos" / "api"
-    payload = {"hook_event_name": "SessionStart", "session_id": "t", "cwd": str(folder)}
+    directory = daemon.directory / "repos" / "api"
+    payload = {"hook_event_name": "SessionStart", "session_id": "t", "cwd": str(directory)}
     environ = daemon.env | {
         "HOOK": json.dumps(daemon.command("hook", "codex")),
         "PAYLOAD": json.dumps(payload),
         "PATH": f"{program.program.parent}:{os.environ['PATH']}",
     }
-    program.open("exec", "do it", folder=folder, **environ)
+    program.open("exec", "do it", directory=directory, **environ)
     assert daemon.client.call("endpoints")["endpoints"] == []
-    program.open(folder=folder, **environ)
+    program.open(directory=directory, **environ)
     daemon.until_state(daemon.send("k")["message_id"], states.AWAITING_ACK)
     [[thread, _, home]] = program.queued()
     assert (thread, home) == ("--thread=t", str(program.home))
@@ -238,7 +238,7 @@ def test_installed_hooks_match_each_agent(daemon: Daemon) -> None:
 
     Codex also gets an Interrupt hook, and a SessionEnd timeout of 3 seconds because it warns about more.
     """
-    home = daemon.folder / "home"
+    home = daemon.directory / "home"
     daemon.env |= {"CODEX_HOME": str(home), "CLAUDE_CONFIG_DIR": str(home)}
     hooks = {}
     for harness, name in (("codex", "hooks.json"), ("claude", "settings.json")):

@@ -17,7 +17,7 @@ import pytest
 
 from tessera.wake.errors import BodyTooLarge, Storage
 from tessera.wake.paths import run_directory, state_directory
-from tests.wake.conftest import Daemon, Room, Tmux, until
+from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.test_tmux import attach, until_deferred
 
 ROOT = Path(__file__).parents[2]
@@ -26,7 +26,7 @@ ROOT = Path(__file__).parents[2]
 def test_attach_send_show_and_ack(daemon: Daemon) -> None:
     """The basic commands report the service's state as text and as JSON."""
     daemon.start()
-    out = daemon.folder / "out.txt"
+    out = daemon.directory / "out.txt"
     endpoint = daemon.run("attach", "--repo", "api", "--file", str(out)).stdout.strip()
     assert endpoint in daemon.run("endpoints").stdout
     assert daemon.run("endpoints", "--repo", "web").stdout.startswith("No endpoints.")
@@ -66,8 +66,8 @@ def test_command_errors_have_exit_codes_and_hints(daemon: Daemon) -> None:
 def test_send_reads_the_body_from_a_file(daemon: Daemon) -> None:
     """A byte order mark is stripped. An oversized body fails with `body_too_large` at any size."""
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
-    path = daemon.folder / "text"
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
+    path = daemon.directory / "text"
     path.write_bytes(b"\xef\xbb\xbfhello\r\n")
     sent = daemon.run("send", "api", "-f", str(path)).stdout.split()[0]
     assert daemon.message(sent)["body"] == "hello\r\n"
@@ -98,7 +98,7 @@ def test_attach_infers_pane_and_repository(daemon: Daemon, tmux: Tmux) -> None:
     pane, _ = tmux.composer()
     daemon.env |= {"TMUX": f"{tmux.socket},1,0", "TMUX_PANE": pane}
     before = Path.cwd()
-    os.chdir(daemon.folder / "repos" / "web")
+    os.chdir(daemon.directory / "repos" / "web")
     try:
         daemon.run("attach")
     finally:
@@ -112,10 +112,10 @@ def test_doctor_reports_problems(daemon: Daemon) -> None:
     assert "LOOK service" in daemon.run("doctor", code=1).stdout
     daemon.start()
     assert "LOOK endpoints: none live" in daemon.run("doctor", code=1).stdout
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     assert "LOOK" not in daemon.run("doctor").stdout
     path = daemon.registry
-    path.write_text(path.read_text() + f"{daemon.folder},api,,\n")
+    path.write_text(path.read_text() + f"{daemon.directory},api,,\n")
     assert "'api' is registered more than once" in daemon.run("doctor", code=1).stdout
 
 
@@ -149,28 +149,30 @@ def test_recent_keystroke_defers_a_wake(daemon: Daemon, tmux: Tmux) -> None:
         os.close(master)
 
 
-def test_locked_store_returns_a_retryable_error(room: Room) -> None:
+def test_locked_store_returns_a_retryable_error(wake_harness: WakeHarness) -> None:
     """A send fails without storing anything while the message store is locked."""
-    room.file_endpoint()
-    other = apsw.Connection(room.service.store.path)  # in-process locks only work within one SQLite library
+    wake_harness.file_endpoint()
+    other = apsw.Connection(
+        wake_harness.service.store.path
+    )  # in-process locks only work within one SQLite library
     other.execute("begin immediate")
     with pytest.raises(Storage) as raised:
-        room.send()
+        wake_harness.send()
     assert raised.value.wire()["retryable"] is True
     other.execute("rollback")
     other.close()
-    assert room.send()["deduplicated"] is False
+    assert wake_harness.send()["deduplicated"] is False
 
 
-def test_unrelated_database_is_rejected(folder: Path, room: Room) -> None:
+def test_unrelated_database_is_rejected(directory: Path, wake_harness: WakeHarness) -> None:
     """Another application's database is rejected and left unchanged."""
-    path = folder / "other.db"
+    path = directory / "other.db"
     with sqlite3.connect(path) as other:
         other.execute("create table mine (a)")
     other.close()
     before = path.read_bytes()
     with pytest.raises(Storage, match="not a wake message store"):
-        type(room.service.store)(str(path), room.world.runtime())
+        type(wake_harness.service.store)(str(path), wake_harness.world.runtime())
     with sqlite3.connect(path) as other:
         assert other.execute("select count(*) from sqlite_schema").fetchone() == (1,)
     other.close()
@@ -180,7 +182,7 @@ def test_unrelated_database_is_rejected(folder: Path, room: Room) -> None:
 def test_slow_subscriber_gets_a_resume_cursor(daemon: Daemon) -> None:
     """A subscriber that falls too far behind gets a `lagged` event and does not block senders."""
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")}, delivery_ack_mode="injected")
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")}, delivery_ack_mode="injected")
     events = daemon.client.follow()
     next(events)
     for number in range(800):

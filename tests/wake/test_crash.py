@@ -18,7 +18,7 @@ import tessera
 from tessera.testing import DEATH, World
 from tessera.wake.endpoints.tmux import target_of
 from tests.system.crash.points import named_in
-from tests.wake.conftest import Room, Tmux, until
+from tests.wake.conftest import Tmux, WakeHarness, until
 
 WAKE = Path(tessera.__file__).parent / "wake"
 STEPS = {
@@ -59,10 +59,10 @@ def test_every_crash_point_is_covered() -> None:
 @pytest.mark.parametrize(
     ("scenario", "point"), [(scenario, point) for scenario, points in STEPS.items() for point in points]
 )
-def test_wake_survives_a_crash(folder: Path, world: World, scenario: str, point: str) -> None:
+def test_wake_survives_a_crash(directory: Path, world: World, scenario: str, point: str) -> None:
     """An admitted wake keeps its id and consecutive attempt numbers, and is later acknowledged once."""
     died = subprocess.run(
-        [sys.executable, str(Path(__file__).with_name("steps_to_death.py")), str(folder), scenario],
+        [sys.executable, str(Path(__file__).with_name("crash_scenarios.py")), str(directory), scenario],
         env=os.environ | {"TESSERA_CRASH_AT": point},
         capture_output=True,
         text=True,
@@ -71,29 +71,29 @@ def test_wake_survives_a_crash(folder: Path, world: World, scenario: str, point:
     )
     assert died.returncode == DEATH, died.stderr
     world.pass_seconds(7_200)
-    room = Room(folder, world)
+    wake_harness = WakeHarness(directory, world)
     try:
-        assert_consistent(room, died.stdout.split())
-        if not room.call("endpoints", live=True)["endpoints"]:
-            room.file_endpoint("later", delivery_max_attempts=9)
-        (live, *_) = room.call("endpoints", live=True)["endpoints"]
-        again = room.send(body="the text", endpoint_id=live["endpoint_id"])
+        assert_consistent(wake_harness, died.stdout.split())
+        if not wake_harness.call("endpoints", live=True)["endpoints"]:
+            wake_harness.file_endpoint("later", delivery_max_attempts=9)
+        (live, *_) = wake_harness.call("endpoints", live=True)["endpoints"]
+        again = wake_harness.send(body="the text", endpoint_id=live["endpoint_id"])
         if again["state"] == "failed":
-            room.call("retry", message_id=again["message_id"])
+            wake_harness.call("retry", message_id=again["message_id"])
         for _ in range(3):
-            room.pass_seconds(25)
-        written = "".join(path.read_text() for path in room.folder.rglob("*.txt"))
+            wake_harness.pass_seconds(25)
+        written = "".join(path.read_text() for path in wake_harness.directory.rglob("*.txt"))
         assert again["message_id"] in written
-        room.call("ack", message_id=again["message_id"])
-        assert room.call("stats")["by_state"] == {"acknowledged": 1}
-        assert_consistent(room, died.stdout.split())
-        assert (folder / "state" / "capture.jsonl").read_text().count(again["message_id"]) == 1
+        wake_harness.call("ack", message_id=again["message_id"])
+        assert wake_harness.call("stats")["by_state"] == {"acknowledged": 1}
+        assert_consistent(wake_harness, died.stdout.split())
+        assert (directory / "state" / "capture.jsonl").read_text().count(again["message_id"]) == 1
     finally:
-        room.close()
+        wake_harness.close()
 
 
 @pytest.mark.parametrize("point", TMUX_POINTS)
-def test_crash_after_paste_does_not_retype(folder: Path, world: World, tmux: Tmux, point: str) -> None:
+def test_crash_after_paste_does_not_retype(directory: Path, world: World, tmux: Tmux, point: str) -> None:
     """The body is not typed twice after a crash between pasting and recording the outcome.
 
     Text left in the input box is submitted. A wake that was already submitted is repeated by id only.
@@ -101,7 +101,7 @@ def test_crash_after_paste_does_not_retype(folder: Path, world: World, tmux: Tmu
     pane, log = tmux.composer()
     target = json.dumps(msgspec.to_builtins(target_of(tmux.socket, pane, bracketed=True)))
     died = subprocess.run(
-        [sys.executable, str(Path(__file__).with_name("steps_to_death.py")), str(folder), "tmux", target],
+        [sys.executable, str(Path(__file__).with_name("crash_scenarios.py")), str(directory), "tmux", target],
         env=os.environ | {"TESSERA_CRASH_AT": point},
         capture_output=True,
         text=True,
@@ -109,21 +109,23 @@ def test_crash_after_paste_does_not_retype(folder: Path, world: World, tmux: Tmu
         check=False,
     )
     assert died.returncode == DEATH, died.stderr
-    room = Room(folder, world)
+    wake_harness = WakeHarness(directory, world)
     try:
         for _ in range(3):
-            room.pass_seconds(25)
+            wake_harness.pass_seconds(25)
         submitted = until(log.submitted, "the wake")
         assert ["the text" in text for text in submitted] == [True, False][: len(submitted)]
         assert len(submitted) == (2 if point == "wake.tmux.entered" else 1)
-        assert room.call("stats")["by_state"] == {"awaiting_ack": 1}
+        assert wake_harness.call("stats")["by_state"] == {"awaiting_ack": 1}
     finally:
-        room.close()
+        wake_harness.close()
 
 
-def assert_consistent(room: Room, admitted: list[str]) -> None:
+def assert_consistent(wake_harness: WakeHarness, admitted: list[str]) -> None:
     """Assert the invariants that every wake must satisfy after a crash."""
-    kept = [room.message(message["message_id"]) for message in room.call("history")["messages"]]
+    kept = [
+        wake_harness.message(message["message_id"]) for message in wake_harness.call("history")["messages"]
+    ]
     assert set(admitted) <= {message["message_id"] for message in kept}
     for message in kept:
         assert [attempt["n"] for attempt in message["attempts"]] == [

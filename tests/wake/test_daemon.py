@@ -34,7 +34,7 @@ def send_raw(daemon: Daemon, data: bytes) -> list[dict]:
 
 def test_run_directory_must_be_private(daemon: Daemon) -> None:
     """The service does not start unless its run directory has mode 0700."""
-    (daemon.folder / "run").mkdir(mode=0o755)
+    (daemon.directory / "run").mkdir(mode=0o755)
     process = daemon.popen()
     _, stderr = process.communicate(timeout=20)
     assert (process.returncode, "0700" in stderr) == (1, True)
@@ -44,7 +44,7 @@ def test_run_directory_must_be_private(daemon: Daemon) -> None:
 def test_lost_socket_ends_the_service(daemon: Daemon, way: str) -> None:
     """A daemon whose socket is removed or replaced exits with code 3 and keeps the replacement."""
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     sent = daemon.send("k")
     daemon.socket.unlink()
     if way == "replaced":
@@ -60,10 +60,10 @@ def test_lost_socket_ends_the_service(daemon: Daemon, way: str) -> None:
 def test_other_users_are_rejected(daemon: Daemon) -> None:
     """Another user cannot connect, and is rejected by uid even if the permissions allow it."""
     if os.geteuid() != 0:
-        assert daemon.folder.stat().st_mode & 0o077 == 0
+        assert daemon.directory.stat().st_mode & 0o077 == 0
         return
     daemon.start()
-    os.chmod(daemon.folder, 0o755)
+    os.chmod(daemon.directory, 0o755)
     code = f"""
 import os, socket, sys
 own = socket.socket(socket.AF_UNIX)
@@ -132,7 +132,7 @@ def test_sigterm_ends_cleanly(daemon: Daemon) -> None:
 
 def test_socket_activation(daemon: Daemon) -> None:
     """The service adopts a supervisor's socket and serves a client that connected before it started."""
-    (daemon.folder / "run").mkdir(mode=0o700)
+    (daemon.directory / "run").mkdir(mode=0o700)
     own = socket.socket(socket.AF_UNIX)
     own.bind(str(daemon.socket))
     own.listen(8)
@@ -160,18 +160,18 @@ def test_socket_activation(daemon: Daemon) -> None:
 
 def test_missing_tmux_affects_only_tmux_endpoints(daemon: Daemon, tmux: Tmux) -> None:
     """A pane is unavailable, with a reason, while tmux is missing, and recovers once tmux is back."""
-    folder = daemon.folder / "bin"
-    folder.mkdir()
-    daemon.start(PATH=str(folder))
+    directory = daemon.directory / "bin"
+    directory.mkdir()
+    daemon.start(PATH=str(directory))
     pane, log = tmux.composer()
     endpoint = attach(daemon, tmux, pane, "--harness", "codex", "--ack-mode", "injected")
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")}, name="other", repos=["web"])
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")}, name="other", repos=["web"])
     with pytest.raises(Unavailable, match="tmux_missing"):
         daemon.send("k")
     assert "tmux_missing. The wake service cannot run tmux" in daemon.run("doctor", code=1).stdout
     for key in ("one", "two"):
         daemon.until_state(daemon.send(key, target_repo="web")["message_id"], "awaiting_ack")
-    (folder / "tmux").symlink_to(str(shutil.which("tmux")))
+    (directory / "tmux").symlink_to(str(shutil.which("tmux")))
     sent = daemon.send("k")
     assert sent["endpoint_id"] == endpoint
     daemon.until_state(sent["message_id"], "injected")

@@ -22,11 +22,11 @@ SHELL = ("env", "PS1=user@host:~$ ", "bash", "--norc", "--noprofile")
 INNER_SHELL = "env 'PS1=user@host:~$ ' bash --norc --noprofile"
 
 
-def programs(folder: Path) -> dict[str, tuple[tuple[str, ...], str, str]]:
+def programs(directory: Path) -> dict[str, tuple[tuple[str, ...], str, str]]:
     """Map each program to its command, the text it shows when waiting, and the expected reason."""
-    notes = folder / "notes.md"
+    notes = directory / "notes.md"
     notes.write_text("> \n> quoted\n")
-    ssh = folder / "ssh"
+    ssh = directory / "ssh"
     shutil.copy(shutil.which("bash") or "", ssh)
     python = (sys.executable, "-c")
     return {
@@ -64,10 +64,10 @@ def reason_for_waiting(daemon: Daemon) -> str:
 
 
 @pytest.fixture
-def cwd(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def cwd(directory: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Change into the directory that the programs run in."""
-    monkeypatch.chdir(folder)
-    return folder
+    monkeypatch.chdir(directory)
+    return directory
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -13,7 +13,7 @@ from tessera.core.runtime import real_runtime
 from tessera.testing import World
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
 from tessera.wake.gita_registry import Registry, registry_path
-from tests.wake.conftest import Room, repositories
+from tests.wake.conftest import WakeHarness, repositories
 
 
 def gita(home: Path, *words: str) -> None:
@@ -32,11 +32,11 @@ def git_repository(path: Path, *options: str) -> Path:
 
 
 @pytest.mark.parametrize("name", ["plain", "with space", "com,ma", "Gr\u00f6\u00dfe", 'quo"te'])
-def test_registry_written_by_gita_is_read(folder: Path, name: str) -> None:
+def test_registry_written_by_gita_is_read(directory: Path, name: str) -> None:
     """A repository is known only by the exact name that gita gave it."""
-    repository = git_repository(folder / name)
-    gita(folder, "add", str(repository))
-    registry = Registry(registry_path({"GITA_PROJECT_HOME": str(folder)}), real_runtime())
+    repository = git_repository(directory / name)
+    gita(directory, "add", str(repository))
+    registry = Registry(registry_path({"GITA_PROJECT_HOME": str(directory)}), real_runtime())
 
     registry.require(name)
     assert registry.count() == 1
@@ -47,26 +47,26 @@ def test_registry_written_by_gita_is_read(folder: Path, name: str) -> None:
             registry.require(other)
 
 
-def test_renames_and_removals_are_seen(folder: Path) -> None:
+def test_renames_and_removals_are_seen(directory: Path) -> None:
     """Changes take effect on the next lookup. Bare repositories count, and groups do not."""
     for name in ("one", "two"):
-        gita(folder, "add", str(git_repository(folder / name)))
-    bare = git_repository(folder / "bare.git", "--bare")
-    gita(folder, "add", "-b", str(bare))
-    registry = Registry(registry_path({"GITA_PROJECT_HOME": str(folder)}), real_runtime())
+        gita(directory, "add", str(git_repository(directory / name)))
+    bare = git_repository(directory / "bare.git", "--bare")
+    gita(directory, "add", "-b", str(bare))
+    registry = Registry(registry_path({"GITA_PROJECT_HOME": str(directory)}), real_runtime())
     registry.require("one")
     registry.require(registry.name_of(bare))
-    gita(folder, "rename", "one", "uno")
-    gita(folder, "group", "add", "two", "-n", "crew")
+    gita(directory, "rename", "one", "uno")
+    gita(directory, "group", "add", "two", "-n", "crew")
     registry.require("uno")
     for gone in ("one", "crew"):
         with pytest.raises(UnknownRepo):
             registry.require(gone)
 
 
-def test_a_torn_file_leaves_the_last_good_copy(folder: Path, world: World) -> None:
+def test_a_torn_file_leaves_the_last_good_copy(directory: Path, world: World) -> None:
     """A partially written file is reread, then the previous contents are used and marked stale."""
-    path = repositories(folder, "api", "web")
+    path = repositories(directory, "api", "web")
     whole = path.read_bytes()
     registry = Registry(path, world.runtime())
     registry.require("api")
@@ -79,9 +79,9 @@ def test_a_torn_file_leaves_the_last_good_copy(folder: Path, world: World) -> No
     assert not registry.stale
 
 
-def test_an_empty_file_counts_once_it_is_old(folder: Path, world: World) -> None:
+def test_an_empty_file_counts_once_it_is_old(directory: Path, world: World) -> None:
     """A newly emptied file is treated as a rewrite in progress, and an old one as an empty registry."""
-    path = repositories(folder, "api")
+    path = repositories(directory, "api")
     registry = Registry(path, world.runtime())
     registry.require("api")
     now = world.now_us / 1e6
@@ -95,10 +95,10 @@ def test_an_empty_file_counts_once_it_is_old(folder: Path, world: World) -> None
         registry.require("api")
 
 
-def test_invalid_repository_names_are_rejected(folder: Path, world: World) -> None:
+def test_invalid_repository_names_are_rejected(directory: Path, world: World) -> None:
     """A duplicate name, a missing path and a control character each raise their own error."""
-    path = repositories(folder, "api", "web")
-    path.write_text(path.read_text() + f"{folder / 'repos' / 'web'},api,,\n{folder / 'away'},lost,,\n")
+    path = repositories(directory, "api", "web")
+    path.write_text(path.read_text() + f"{directory / 'repos' / 'web'},api,,\n{directory / 'away'},lost,,\n")
     registry = Registry(path, world.runtime())
     assert registry.duplicates() == ["api"]
     with pytest.raises(AmbiguousRepo):
@@ -119,19 +119,19 @@ def test_registry_path_precedence() -> None:
         every.pop(next(iter(every)))
 
 
-def test_registry_is_reread_on_each_send(room: Room) -> None:
+def test_registry_is_reread_on_each_send(wake_harness: WakeHarness) -> None:
     """A repository removed from gita stops accepting wakes without a restart."""
-    room.file_endpoint()
-    room.send()
-    room.registry.write_text("")
-    os.utime(room.registry, (1_000, 1_000))
+    wake_harness.file_endpoint()
+    wake_harness.send()
+    wake_harness.registry.write_text("")
+    os.utime(wake_harness.registry, (1_000, 1_000))
     with pytest.raises(UnknownRepo):
-        room.send("k2")
+        wake_harness.send("k2")
 
 
-def test_unterminated_last_line_counts_once_it_is_old(folder: Path, world: World) -> None:
+def test_unterminated_last_line_counts_once_it_is_old(directory: Path, world: World) -> None:
     """A last line without a newline may be a partial write, so it is trusted only in an old file."""
-    path = repositories(folder, "api", "web")
+    path = repositories(directory, "api", "web")
     path.write_bytes(path.read_bytes().rstrip(b"\r\n"))
     now = world.now_us / 1e6
     registry = Registry(path, world.runtime())

@@ -35,7 +35,7 @@ def message(daemon: Daemon, *words: str) -> subprocess.CompletedProcess[str]:
 def test_message_wakes_the_recipient_once(mail: Daemon) -> None:
     """The wake contains the sender, the subject and the command to read the message."""
     mail.start()
-    out = mail.folder / "out.txt"
+    out = mail.directory / "out.txt"
     mail.register("file", {"path": str(out)}, name="dev4.reviewer")
     words = (
         "send",
@@ -67,7 +67,7 @@ def test_message_is_sent_even_if_the_wake_fails(mail: Daemon) -> None:
     assert sent.stderr.startswith("message sent, but the wake failed: ")
     assert "tessera wake serve" in sent.stderr
     mail.start()
-    mail.register("file", {"path": str(mail.folder / "out.txt")}, name="another")
+    mail.register("file", {"path": str(mail.directory / "out.txt")}, name="another")
     sent = message(mail, "send", "dev4.reviewer", "-m", "two", "--wake")
     assert sent.returncode == 0
     assert "no live endpoint is named dev4.reviewer" in sent.stderr

@@ -16,7 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from tessera.testing import World
 from tessera.wake import deliveries, states
 from tessera.wake.errors import AmbiguousEndpoint, IdempotencyConflict, InvalidState, Unavailable
-from tests.wake.conftest import Room
+from tests.wake.conftest import WakeHarness
 
 KEYS = st.sampled_from(["k1", "k2", "k3"])
 
@@ -26,8 +26,8 @@ class Wakes(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.folder = Path(tempfile.mkdtemp(prefix="twm"))
-        self.room = Room(self.folder, World())
+        self.directory = Path(tempfile.mkdtemp(prefix="twm"))
+        self.wake_harness = WakeHarness(self.directory, World())
         self.cap = 3
         self.known: dict[str, str] = {}  # key -> message id
         self.acked: set[str] = set()
@@ -36,27 +36,32 @@ class Wakes(RuleBasedStateMachine):
         self.attempts: dict[str, list[tuple[Any, ...]]] = {}
 
     def teardown(self) -> None:
-        self.room.close()
-        shutil.rmtree(self.folder)
+        self.wake_harness.close()
+        shutil.rmtree(self.directory)
 
     def endpoints(self) -> list[str]:
-        return [endpoint["endpoint_id"] for endpoint in self.room.call("endpoints", live=True)["endpoints"]]
+        return [
+            endpoint["endpoint_id"]
+            for endpoint in self.wake_harness.call("endpoints", live=True)["endpoints"]
+        ]
 
     @rule(mode=st.sampled_from(["acknowledged", "injected"]))
     def register(self, mode: str) -> None:
         self.names += 1
-        self.room.file_endpoint(f"f{self.names}", delivery_ack_mode=mode, delivery_max_attempts=self.cap)
+        self.wake_harness.file_endpoint(
+            f"f{self.names}", delivery_ack_mode=mode, delivery_max_attempts=self.cap
+        )
 
     @rule(which=st.integers(0, 5))
     def detach(self, which: int) -> None:
         if live := self.endpoints():
-            self.room.call("detach", endpoint_id=live[which % len(live)])
+            self.wake_harness.call("detach", endpoint_id=live[which % len(live)])
 
     @rule(key=KEYS, which=st.integers(0, 5))
     def send(self, key: str, which: int) -> None:
         live = self.endpoints()
         with suppress(Unavailable, IdempotencyConflict):
-            response = self.room.send(key, endpoint_id=live[which % len(live)] if live else None)
+            response = self.wake_harness.send(key, endpoint_id=live[which % len(live)] if live else None)
             assert response["deduplicated"] == (key in self.known)
             assert self.known.setdefault(key, response["message_id"]) == response["message_id"]
 
@@ -64,7 +69,7 @@ class Wakes(RuleBasedStateMachine):
     @rule(key=KEYS)
     def acknowledge(self, key: str) -> None:
         if key in self.known:
-            response = self.room.call("ack", message_id=self.known[key])
+            response = self.wake_harness.call("ack", message_id=self.known[key])
             assert response["already"] == (self.known[key] in self.acked)
             self.acked.add(self.known[key])
 
@@ -72,18 +77,18 @@ class Wakes(RuleBasedStateMachine):
     @rule(key=KEYS)
     def retry(self, key: str) -> None:
         if key in self.known:
-            message = self.room.message(self.known[key])
+            message = self.wake_harness.message(self.known[key])
             is_free = message["state"] == "pending" and message["lease_expires_at"] is None
             is_left = is_free and message["deferred_reason"] == "endpoint_detached"
             can_start = message["state"] == "failed" or is_left
             with suppress(Unavailable, AmbiguousEndpoint) if can_start else pytest.raises(InvalidState):
-                self.room.call("retry", message_id=self.known[key])
+                self.wake_harness.call("retry", message_id=self.known[key])
 
     @precondition(lambda self: self.known)
     @rule(key=KEYS)
     def claim_and_die(self, key: str) -> None:
         if key in self.known:
-            taken = self.room.service.store.run(deliveries.claim, self.known[key])
+            taken = self.wake_harness.service.store.run(deliveries.claim, self.known[key])
             if taken is not None:
                 self.leases.append((self.known[key], taken.lease_id))
 
@@ -91,20 +96,20 @@ class Wakes(RuleBasedStateMachine):
     @rule(outcome=st.sampled_from(states.OUTCOMES))
     def report_late(self, outcome: str) -> None:
         message_id, lease_id = self.leases.pop()
-        self.room.service.store.run(deliveries.report, message_id, lease_id, outcome, None)
+        self.wake_harness.service.store.run(deliveries.report, message_id, lease_id, outcome, None)
 
     @rule(seconds=st.sampled_from([0.5, 6.0, 31.0, 400.0]))
     def wait(self, seconds: float) -> None:
-        self.room.pass_seconds(seconds)
+        self.wake_harness.pass_seconds(seconds)
 
     @rule()
     def restart(self) -> None:
-        self.room.reopen()
+        self.wake_harness.reopen()
 
     @invariant()
     def invariants_hold(self) -> None:
         for message_id in self.known.values():
-            message = self.room.message(message_id)
+            message = self.wake_harness.message(message_id)
             assert (message["state"] == "acknowledged") == (message_id in self.acked)
             assert message["attempt_count"] <= min(self.cap, message["total_attempts"])
             assert [attempt["n"] for attempt in message["attempts"]] == [

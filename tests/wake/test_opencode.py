@@ -148,7 +148,7 @@ def test_delivery_failures_are_reported(home: Path, open_terminal: Open) -> None
 def test_error_explains_how_to_start_opencode(daemon: Daemon, home: Path, open_terminal: Open) -> None:
     """The error names the terminal that has no server and suggests `--port`."""
     (home / "api").rmdir()
-    (home / "api").symlink_to(daemon.folder / "repos" / "api")
+    (home / "api").symlink_to(daemon.directory / "repos" / "api")
     daemon.env |= {"TESSERA_WAKE_FIND": "own", "XDG_CONFIG_HOME": str(home / ".config")}
     daemon.start()
     open_terminal()

@@ -7,30 +7,30 @@ from typing import Any
 import pytest
 
 from tessera.wake.endpoints.pty import WrapperConnection
-from tests.wake.conftest import Agent, Room
+from tests.wake.conftest import Agent, WakeHarness
 
 
-class Seat(Agent):
+class WrappedTerminal(Agent):
     """An in-memory `wake run` terminal that is connected directly to the service and shares its clock."""
 
-    def __init__(self, room: Room) -> None:
+    def __init__(self, wake_harness: WakeHarness) -> None:
         super().__init__()
-        self.room = room
-        endpoint = room.call(
+        self.wake_harness = wake_harness
+        endpoint = wake_harness.call(
             "register", name="p", repos=["api"], kind="pty", target={}, delivery_ack_mode="injected"
         )
         self.line = WrapperConnection(self.handle)
-        room.service.dispatcher.wrappers[endpoint["endpoint_id"]] = self.line
-        room.service.dispatcher.forget(endpoint["endpoint_id"])
-        room.step()
+        wake_harness.service.dispatcher.wrappers[endpoint["endpoint_id"]] = self.line
+        wake_harness.service.dispatcher.forget(endpoint["endpoint_id"])
+        wake_harness.step()
 
     def press(self, keys: bytes) -> None:
         """Simulate the user pressing keys at the current scripted time."""
-        self.type(keys, self.room.world.elapsed_us)
+        self.type(keys, self.wake_harness.world.elapsed_us)
 
     async def handle(self, request: dict[str, Any]) -> None:
         """Handle a request from the service as the wrapper process would."""
-        now = self.room.world.elapsed_us
+        now = self.wake_harness.world.elapsed_us
         if request["event"] == "look":
             reason = self.keyboard.why_not(request["message_id"], now)
             self.line.resolve(request["message_id"], {"reason": reason})
@@ -39,98 +39,103 @@ class Seat(Agent):
         self.line.resolve(request["lease_id"], {"outcome": ended.outcome, "reason": ended.reason})
 
 
-def test_typing_never_costs_an_attempt(room: Room) -> None:
+def test_typing_never_costs_an_attempt(wake_harness: WakeHarness) -> None:
     """A wake waits through 30 minutes of intermittent typing and arrives after the user submits."""
-    seat = Seat(room)
-    sent = room.send()
+    terminal = WrappedTerminal(wake_harness)
+    sent = wake_harness.send()
     for number in range(900):
         if number % 7 < 4:
-            seat.press(b"k")
-        room.pass_seconds(2)
-        message = room.message(sent["message_id"])
+            terminal.press(b"k")
+        wake_harness.pass_seconds(2)
+        message = wake_harness.message(sent["message_id"])
         assert (message["state"], message["total_attempts"]) == ("pending", 0)
         assert message["deferred_reason"] in ("user_typing", "draft")
-    seat.press(b"\r")
+    terminal.press(b"\r")
     for _ in range(3):
-        room.pass_seconds(2)
-    assert room.message(sent["message_id"])["state"] == "injected"
+        wake_harness.pass_seconds(2)
+    assert wake_harness.message(sent["message_id"])["state"] == "injected"
 
 
-def test_other_delays_cost_an_attempt_after_ten_minutes(room: Room) -> None:
+def test_other_delays_cost_an_attempt_after_ten_minutes(wake_harness: WakeHarness) -> None:
     """Any other reason counts as a failed attempt after 600 seconds. Unchanged polls write no events."""
-    seat = Seat(room)
-    seat.pastes = False
-    seat.draw()
-    sent = room.send()
+    terminal = WrappedTerminal(wake_harness)
+    terminal.pastes = False
+    terminal.draw()
+    sent = wake_harness.send()
     attempts = []
     for _ in range(310):
-        room.pass_seconds(2)
-        attempts.append(room.message(sent["message_id"])["total_attempts"])
+        wake_harness.pass_seconds(2)
+        attempts.append(wake_harness.message(sent["message_id"])["total_attempts"])
     assert 298 <= attempts.index(1) <= 303
-    message = room.message(sent["message_id"])
+    message = wake_harness.message(sent["message_id"])
     assert (message["last_failure_reason"], message["state"]) == ("no_bracketed_paste", "pending")
     assert message["attempts"][0]["outcome"] == "not_ready"
-    assert not seat.submitted
-    assert len(room.call("history")["messages"]) == 1
-    events = room.service.store.run(lambda tx: tx.all("events_after", after=0, limit=1_000))
+    assert not terminal.submitted
+    assert len(wake_harness.call("history")["messages"]) == 1
+    events = wake_harness.service.store.run(lambda tx: tx.all("events_after", after=0, limit=1_000))
     assert len(events) < 12
 
 
-def test_dismissed_permission_prompt_expires(room: Room) -> None:
+def test_dismissed_permission_prompt_expires(wake_harness: WakeHarness) -> None:
     """The `blocked` state expires after a few seconds and costs no attempt.
 
     No hook fires when the user dismisses a permission prompt with Esc.
     """
-    Seat(room)
-    (endpoint,) = room.call("endpoints")["endpoints"]
-    room.call("activity", endpoint_id=endpoint["endpoint_id"], event="permission")
-    sent = room.send()
-    room.step()
-    message = room.message(sent["message_id"])
+    WrappedTerminal(wake_harness)
+    (endpoint,) = wake_harness.call("endpoints")["endpoints"]
+    wake_harness.call("activity", endpoint_id=endpoint["endpoint_id"], event="permission")
+    sent = wake_harness.send()
+    wake_harness.step()
+    message = wake_harness.message(sent["message_id"])
     assert (message["deferred_reason"], message["total_attempts"]) == ("blocked", 0)
     for _ in range(6):
-        room.pass_seconds(2)
-    assert room.message(sent["message_id"])["state"] == "injected"
+        wake_harness.pass_seconds(2)
+    assert wake_harness.message(sent["message_id"])["state"] == "injected"
 
 
-def test_typing_resets_the_ten_minute_timer(room: Room) -> None:
+def test_typing_resets_the_ten_minute_timer(wake_harness: WakeHarness) -> None:
     """Neither the time spent typing nor the time before it counts."""
-    seat = Seat(room)
-    seat.pastes = False
-    seat.draw()
-    sent = room.send()
+    terminal = WrappedTerminal(wake_harness)
+    terminal.pastes = False
+    terminal.draw()
+    sent = wake_harness.send()
     for number in range(500):
         if 290 <= number < 300:
-            seat.press(b"x\x7f")
-        room.pass_seconds(2)
-    assert room.message(sent["message_id"])["total_attempts"] == 0
+            terminal.press(b"x\x7f")
+        wake_harness.pass_seconds(2)
+    assert wake_harness.message(sent["message_id"])["total_attempts"] == 0
 
 
-def test_blocked_endpoint_does_not_delay_others(room: Room) -> None:
+def test_blocked_endpoint_does_not_delay_others(wake_harness: WakeHarness) -> None:
     """Wakes for other endpoints are delivered while one endpoint is not ready."""
-    seat = Seat(room)
-    seat.press(b"draft")
-    room.file_endpoint("w", repos=["web"])
-    stuck = room.send()
-    quick = room.send("k2", target_repo="web")
-    room.step()
-    assert room.message(quick["message_id"])["state"] == "awaiting_ack"
-    assert room.message(stuck["message_id"])["state"] == "pending"
+    terminal = WrappedTerminal(wake_harness)
+    terminal.press(b"draft")
+    wake_harness.file_endpoint("w", repos=["web"])
+    stuck = wake_harness.send()
+    quick = wake_harness.send("k2", target_repo="web")
+    wake_harness.step()
+    assert wake_harness.message(quick["message_id"])["state"] == "awaiting_ack"
+    assert wake_harness.message(stuck["message_id"])["state"] == "pending"
 
 
-def test_disconnected_wrapper_becomes_stale_then_gone(room: Room) -> None:
+def test_disconnected_wrapper_becomes_stale_then_gone(wake_harness: WakeHarness) -> None:
     """An endpoint is stale on disconnect and gone after 45 seconds. Only then can its wakes move."""
-    seat = Seat(room)
-    (endpoint,) = room.call("endpoints")["endpoints"]
-    sent = room.send()
-    room.service.dispatcher.wrappers.clear()
-    seat.line.close()
-    other = room.file_endpoint("later")
-    room.pass_seconds(20)
-    assert room.call("endpoints", endpoint_id=endpoint["endpoint_id"])["endpoints"][0]["state"] == "stale"
+    terminal = WrappedTerminal(wake_harness)
+    (endpoint,) = wake_harness.call("endpoints")["endpoints"]
+    sent = wake_harness.send()
+    wake_harness.service.dispatcher.wrappers.clear()
+    terminal.line.close()
+    other = wake_harness.file_endpoint("later")
+    wake_harness.pass_seconds(20)
+    assert (
+        wake_harness.call("endpoints", endpoint_id=endpoint["endpoint_id"])["endpoints"][0]["state"]
+        == "stale"
+    )
     with pytest.raises(Exception, match="may still reconnect"):
-        room.send(endpoint_id=other["endpoint_id"])
+        wake_harness.send(endpoint_id=other["endpoint_id"])
     for _ in range(5):
-        room.pass_seconds(16)
-    assert room.call("endpoints", endpoint_id=endpoint["endpoint_id"])["endpoints"][0]["state"] == "gone"
-    assert room.send(endpoint_id=other["endpoint_id"])["message_id"] == sent["message_id"]
+        wake_harness.pass_seconds(16)
+    assert (
+        wake_harness.call("endpoints", endpoint_id=endpoint["endpoint_id"])["endpoints"][0]["state"] == "gone"
+    )
+    assert wake_harness.send(endpoint_id=other["endpoint_id"])["message_id"] == sent["message_id"]

@@ -20,7 +20,7 @@ from tessera.wake.errors import (
     UnknownOp,
     WakeError,
 )
-from tests.wake.conftest import Room
+from tests.wake.conftest import WakeHarness
 
 json_values = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(),
@@ -71,30 +71,32 @@ def test_any_fields_are_decoded_or_rejected(op: str, fields: dict) -> None:
         assert isinstance(request, protocol.OPERATIONS[op])
 
 
-def test_version_and_capability_checks(room: Room) -> None:
+def test_version_and_capability_checks(wake_harness: WakeHarness) -> None:
     """A wrong or missing major version, or an unsupported capability, rejects the request first.
 
     A different minor version and unknown fields are accepted.
     """
-    room.file_endpoint()
-    assert room.call("ping", protocol="0.7", later="field")["capabilities"][:2] == list(protocol.REQUIRED)
+    wake_harness.file_endpoint()
+    assert wake_harness.call("ping", protocol="0.7", later="field")["capabilities"][:2] == list(
+        protocol.REQUIRED
+    )
     for changed in ("1.0", 0.1, None, ""):
         with pytest.raises(ProtocolMismatch):
-            room.send(protocol=changed)
+            wake_harness.send(protocol=changed)
     with pytest.raises(ProtocolMismatch):
-        room.do(room.service.handle({"op": "send"}))
+        wake_harness.do(wake_harness.service.handle({"op": "send"}))
     with pytest.raises(MissingCapability) as raised:
-        room.send(require=["teleport_v9"])
+        wake_harness.send(require=["teleport_v9"])
     assert raised.value.extra["missing"] == ["teleport_v9"]
-    assert room.call("history")["high_water"] == 0
-    assert room.send(unknown_field=[1], require=["idempotent_send_v1"])["state"] == "pending"
+    assert wake_harness.call("history")["high_water"] == 0
+    assert wake_harness.send(unknown_field=[1], require=["idempotent_send_v1"])["state"] == "pending"
 
 
-def test_unknown_operation_is_rejected(room: Room) -> None:
+def test_unknown_operation_is_rejected(wake_harness: WakeHarness) -> None:
     """The error lists the valid operations."""
     for op in ("launch", "__init__", 7, None):
         with pytest.raises(UnknownOp) as raised:
-            room.do(room.service.handle({"op": op, "protocol": "0.1"}))
+            wake_harness.do(wake_harness.service.handle({"op": op, "protocol": "0.1"}))
         assert "send" in raised.value.extra["ops"]
 
 
@@ -116,61 +118,66 @@ def test_unknown_operation_is_rejected(room: Room) -> None:
     ],
     ids=str,
 )
-def test_invalid_sends_are_rejected(room: Room, changed: dict, code: str) -> None:
+def test_invalid_sends_are_rejected(wake_harness: WakeHarness, changed: dict, code: str) -> None:
     """Oversized fields, empty bodies and unknown repositories return an error and store nothing."""
-    room.file_endpoint()
+    wake_harness.file_endpoint()
     with pytest.raises(WakeError) as raised:
-        room.send(**changed)
+        wake_harness.send(**changed)
     assert raised.value.code == code
-    assert room.call("history")["high_water"] == 0
+    assert wake_harness.call("history")["high_water"] == 0
 
 
-def test_the_largest_send_fits(room: Room) -> None:
+def test_the_largest_send_fits(wake_harness: WakeHarness) -> None:
     """A body of 8,192 bytes with 4,096 bytes of metadata is accepted and fits in a response line."""
-    room.file_endpoint()
-    sent = room.send(body="\x01" * 8_192, metadata={"a": "x" * 4_088})
-    response = protocol.response_line({"op": "message"}, room.call("message", message_id=sent["message_id"]))
+    wake_harness.file_endpoint()
+    sent = wake_harness.send(body="\x01" * 8_192, metadata={"a": "x" * 4_088})
+    response = protocol.response_line(
+        {"op": "message"}, wake_harness.call("message", message_id=sent["message_id"])
+    )
     assert len(response) < 131_072
-    assert room.message(sent["message_id"])["body"] == "\x01" * 8_192
+    assert wake_harness.message(sent["message_id"])["body"] == "\x01" * 8_192
 
 
-def test_several_live_endpoints_are_ambiguous(room: Room) -> None:
+def test_several_live_endpoints_are_ambiguous(wake_harness: WakeHarness) -> None:
     """The request must name an endpoint if the repository has two live ones."""
-    first, second = room.file_endpoint("f"), room.file_endpoint("g")
+    first, second = wake_harness.file_endpoint("f"), wake_harness.file_endpoint("g")
     with pytest.raises(WakeError) as raised:
-        room.send()
+        wake_harness.send()
     assert raised.value.code == "ambiguous_endpoint"
     assert set(raised.value.extra["endpoints"]) == {first["endpoint_id"], second["endpoint_id"]}
-    assert room.send(endpoint_id=second["endpoint_id"])["endpoint_id"] == second["endpoint_id"]
+    assert wake_harness.send(endpoint_id=second["endpoint_id"])["endpoint_id"] == second["endpoint_id"]
 
 
-def test_history_is_paginated(room: Room) -> None:
+def test_history_is_paginated(wake_harness: WakeHarness) -> None:
     """Pagination works in both orders, filters apply, and large bodies shorten a page."""
-    room.file_endpoint()
-    room.file_endpoint("w", repos=["web"])
-    ids = [room.send(f"k{n}", "\x02" * 8_000, correlation_id=f"t{n % 2}")["message_id"] for n in range(12)]
+    wake_harness.file_endpoint()
+    wake_harness.file_endpoint("w", repos=["web"])
+    ids = [
+        wake_harness.send(f"k{n}", "\x02" * 8_000, correlation_id=f"t{n % 2}")["message_id"]
+        for n in range(12)
+    ]
     found, after = [], 0
     while after is not None:
-        page = room.call("history", after=after, limit=5, include_body=True)
+        page = wake_harness.call("history", after=after, limit=5, include_body=True)
         assert len(protocol.response_line({}, page)) <= 131_072
         found += [message["message_id"] for message in page["messages"]]
         after = page["next"]
     assert found == ids
-    down = room.call("history", order="desc", limit=3)
+    down = wake_harness.call("history", order="desc", limit=3)
     assert [message["message_id"] for message in down["messages"]] == ids[:8:-1]
-    assert len(room.call("history", correlation_id="t1")["messages"]) == 6
-    assert room.call("history", target_repo="web")["messages"] == []
-    assert room.call("history", state=["failed"])["messages"] == []
+    assert len(wake_harness.call("history", correlation_id="t1")["messages"]) == 6
+    assert wake_harness.call("history", target_repo="web")["messages"] == []
+    assert wake_harness.call("history", state=["failed"])["messages"] == []
 
 
-def test_statistics(room: Room) -> None:
+def test_statistics(wake_harness: WakeHarness) -> None:
     """`stats` counts messages by state, attempts by outcome, failures by reason, and endpoints."""
-    room.file_endpoint()
-    room.failing_endpoint(repos=["web"], delivery_max_attempts=1)
-    room.send()
-    room.send("k2", target_repo="web")
-    room.step()
-    stats = room.call("stats")
+    wake_harness.file_endpoint()
+    wake_harness.failing_endpoint(repos=["web"], delivery_max_attempts=1)
+    wake_harness.send()
+    wake_harness.send("k2", target_repo="web")
+    wake_harness.step()
+    stats = wake_harness.call("stats")
     assert stats["by_state"] == {"awaiting_ack": 1, "failed": 1}
     assert stats["attempts_1h"] == {"written": 1, "staged": 1}
     assert stats["failures_by_reason"] == {"command_exit_1: ": 1}

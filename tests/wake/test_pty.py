@@ -33,7 +33,7 @@ class Terminal:
     def __init__(
         self, daemon: Daemon, *options: str, wake: tuple[str, ...] = (), command: tuple[str, ...] = ()
     ) -> None:
-        self.log = Log(daemon.folder / "pty.log")
+        self.log = Log(daemon.directory / "pty.log")
         self.shown = b""
         self.master, slave = pty.openpty()
         command = command or (

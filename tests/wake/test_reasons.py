@@ -144,7 +144,7 @@ def test_delivered_wake_hides_earlier_failures(daemon: Daemon) -> None:
     failed = daemon.run("send", "api", "-m", "x", "--wait", "written", code=1).stdout.split()[0]
     assert "command_exit: The endpoint's command failed" in daemon.run("history").stdout
     daemon.run("detach", old)
-    daemon.run("attach", "--repo", "api", "--file", str(daemon.folder / "new"))
+    daemon.run("attach", "--repo", "api", "--file", str(daemon.directory / "new"))
     daemon.run("retry", failed)
     daemon.until_state(failed, "awaiting_ack")
     assert "command" not in daemon.run("history").stdout
@@ -155,7 +155,7 @@ def test_unknown_repository_suggests_gita_add(daemon: Daemon) -> None:
     daemon.start()
     warned = daemon.run("run", "--repo", "nowhere", "--", "true").stderr
     assert warned.startswith("warning: ")
-    place = ("--file", str(daemon.folder / "o"))
+    place = ("--file", str(daemon.directory / "o"))
     for stderr in (
         warned,
         daemon.run("send", "nowhere", "-m", "x", code=1).stderr,
@@ -163,18 +163,18 @@ def test_unknown_repository_suggests_gita_add(daemon: Daemon) -> None:
     ):
         assert "no repository 'nowhere': add it with `gita add PATH`" in stderr
     assert daemon.run("run", "--repo", "api", "--", "true").stderr == ""
-    assert daemon.run("attach", "--repo", "api", "--file", str(daemon.folder / "p")).stderr == ""
+    assert daemon.run("attach", "--repo", "api", "--file", str(daemon.directory / "p")).stderr == ""
 
 
-def test_guide_quickstart_works(folder: Path) -> None:
+def test_guide_quickstart_works(directory: Path) -> None:
     """The guide's first example, run in an empty directory, types one wake into a tmux pane."""
     guide = (ROOT / "docs" / "guides" / "wake.md").read_text()
     block = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)[0]
-    home = folder / "work"
+    home = directory / "work"
     home.mkdir()
-    own = {name: str(folder) for name in ("HOME", "TMUX_TMPDIR", "GITA_PROJECT_HOME")} | {
-        "TESSERA_WAKE_HOME": str(folder / "run"),
-        "TESSERA_WAKE_STATE": str(folder / "state"),
+    own = {name: str(directory) for name in ("HOME", "TMUX_TMPDIR", "GITA_PROJECT_HOME")} | {
+        "TESSERA_WAKE_HOME": str(directory / "run"),
+        "TESSERA_WAKE_STATE": str(directory / "state"),
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
     }
     excluded = ("TMUX", "TMUX_PANE", "TESSERA_WAKE_GITA_DIR", "TESSERA_WAKE_SOCKET")

@@ -22,13 +22,13 @@ NOTES = "> \n> quoted\nas it was\n"
 BODY = "Look at `touch ran`\n!touch ran\n:w! overwritten\ny"
 
 
-def agent(folder: Path, number: int) -> tuple[tuple[str, ...], Path]:
+def agent(directory: Path, number: int) -> tuple[tuple[str, ...], Path]:
     """Set up an agent and return its command and working directory."""
-    home = folder / f"agent{number}"
+    home = directory / f"agent{number}"
     home.mkdir()
     (home / "notes.md").write_text(NOTES)
     (home / "shellrc").write_text("PS1='\u276f '; PROMPT_COMMAND='echo prompt >> prompts'")
-    words = (sys.executable, str(HERE / "restless.py"), "--seed", str(number), "--folder", str(home))
+    words = (sys.executable, str(HERE / "restless.py"), "--seed", str(number), "--directory", str(home))
     return words, home
 
 
@@ -46,7 +46,7 @@ def test_wakes_at_random_instants(daemon: Daemon, tmux: Tmux) -> None:
     homes: dict[str, Path] = {}
     users: list[Terminal] = []
     for number in range(AGENTS):
-        command, home = agent(daemon.folder, number)
+        command, home = agent(daemon.directory, number)
         options = ("--ack-mode", "injected", "--attempts", "9", "--name", f"agent{number}")
         if number % 2:
             users.append(Terminal(daemon, wake=options, command=command))
@@ -59,7 +59,7 @@ def test_wakes_at_random_instants(daemon: Daemon, tmux: Tmux) -> None:
 
         def endpoints() -> dict[str, Path]:
             found = daemon.client.call("endpoints")["endpoints"]
-            return {endpoint["endpoint_id"]: daemon.folder / endpoint["name"] for endpoint in found}
+            return {endpoint["endpoint_id"]: daemon.directory / endpoint["name"] for endpoint in found}
 
         homes = until(lambda: len(endpoints()) == AGENTS and endpoints(), "all endpoints")
         rng = random.Random(DELIVERIES)

@@ -17,17 +17,17 @@ from tessera.wake import deliveries
 from tessera.wake.doctor import examine
 from tessera.wake.errors import AmbiguousEndpoint, Unavailable
 from tests.wake import claude_session
-from tests.wake.conftest import HERE, Daemon, Room, Tmux, until
+from tests.wake.conftest import HERE, Daemon, Tmux, WakeHarness, until
 from tests.wake.test_tmux import body_of
 
 
 class ClaudeSession:
     """A running fake Claude Code session."""
 
-    def __init__(self, home: Path, folder: Path, session_id: str, *options: str) -> None:
+    def __init__(self, home: Path, directory: Path, session_id: str, *options: str) -> None:
         self.home, self.session_id = home, session_id
         home.mkdir(exist_ok=True)
-        self.process = subprocess.Popen(self.command(home, session_id, *options), cwd=folder)
+        self.process = subprocess.Popen(self.command(home, session_id, *options), cwd=directory)
         self.file = home / "sessions" / f"{self.process.pid}.json"
         until(self.file.exists, "the session to begin")
 
@@ -53,17 +53,17 @@ def received(home: Path, session_id: str) -> list[dict[str, Any]]:
 @pytest.fixture
 def start_session(daemon: Daemon) -> Iterator[Callable[..., ClaudeSession]]:
     """Start the service and provide a function that starts sessions, by default in `api`."""
-    home = daemon.folder / "claude"
+    home = daemon.directory / "claude"
     daemon.env |= {
         "TESSERA_WAKE_FIND": "own",
         "CLAUDE_CONFIG_DIR": str(home),
-        "CODEX_HOME": str(daemon.folder / "codex"),
-        "XDG_CONFIG_HOME": str(daemon.folder),
+        "CODEX_HOME": str(daemon.directory / "codex"),
+        "XDG_CONFIG_HOME": str(daemon.directory),
     }
     agents: list[ClaudeSession] = []
 
     def start(session_id: str, *options: str, home: Path = home, repo: str = "api") -> ClaudeSession:
-        agents.append(ClaudeSession(home, daemon.folder / "repos" / repo, session_id, *options))
+        agents.append(ClaudeSession(home, daemon.directory / "repos" / repo, session_id, *options))
         return agents[-1]
 
     daemon.start()
@@ -129,7 +129,7 @@ def test_registered_endpoint_takes_precedence(
     assert detail.startswith("2 endpoints are live for this repository; choose one with --endpoint ID")
     assert f": {first} (claude " in detail
     assert daemon.send("named", endpoint_id=first)["endpoint_id"] == first
-    mine = daemon.register("file", {"path": str(daemon.folder / "out.txt")})["endpoint_id"]
+    mine = daemon.register("file", {"path": str(daemon.directory / "out.txt")})["endpoint_id"]
     assert daemon.send("k")["endpoint_id"] == mine
     assert [endpoint["endpoint_id"] for endpoint in endpoints(daemon, repo="api", live=True)] == [mine]
     assert len(endpoints(daemon)) == 3
@@ -139,10 +139,10 @@ def test_a_session_in_an_attached_pane_counts_once(
     daemon: Daemon, start_session: Callable[..., ClaudeSession], tmux: Tmux
 ) -> None:
     """The pane's endpoint delivers through the session running in it, and nothing is typed."""
-    home = daemon.folder / "claude"
+    home = daemon.directory / "claude"
     home.mkdir()
     pane = tmux.pane(
-        "env", "-C", str(daemon.folder / "repos" / "api"), *ClaudeSession.command(home, "in-pane")
+        "env", "-C", str(daemon.directory / "repos" / "api"), *ClaudeSession.command(home, "in-pane")
     )
     until(lambda: list(home.glob("sessions/*.json")), "the session to begin")
     (found,) = endpoints(daemon)
@@ -184,7 +184,7 @@ def test_a_hook_acknowledges_for_its_session(
     daemon: Daemon, start_session: Callable[..., ClaudeSession]
 ) -> None:
     """A hook reveals an unknown configuration directory, and acknowledges without the transcript."""
-    elsewhere = daemon.folder / "elsewhere"
+    elsewhere = daemon.directory / "elsewhere"
     start_session("far", "--deaf", home=elsewhere)
     with pytest.raises(Unavailable):
         daemon.send("k")
@@ -234,46 +234,48 @@ def test_doctor_detects_a_changed_protocol(
 
 
 def test_crash_during_delivery_is_resolved_by_the_transcript(
-    folder: Path, world: World, monkeypatch: pytest.MonkeyPatch
+    directory: Path, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a crash, a wake is delivered again only if the session's transcript lacks it."""
     for name in ("claude", "codex", "opencode"):
-        (folder / name).mkdir()
+        (directory / name).mkdir()
     monkeypatch.setenv("TESSERA_WAKE_FIND", "own")
-    monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(folder / "claude"))
-    monkeypatch.setenv("CODEX_HOME", str(folder / "codex"))
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(folder / "opencode"))
-    room = Room(folder, world)
-    agent = ClaudeSession(folder / "claude", folder / "repos" / "api", "one")
+    monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(directory / "claude"))
+    monkeypatch.setenv("CODEX_HOME", str(directory / "codex"))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(directory / "opencode"))
+    wake_harness = WakeHarness(directory, world)
+    agent = ClaudeSession(directory / "claude", directory / "repos" / "api", "one")
     try:
         for was_given in (False, True):
-            sent = room.send(str(was_given))
-            taken = room.service.store.run(deliveries.claim, sent["message_id"])
-            room.service.store.run(deliveries.note_phase, sent["message_id"], taken.lease_id, "typing")
+            sent = wake_harness.send(str(was_given))
+            taken = wake_harness.service.store.run(deliveries.claim, sent["message_id"])
+            wake_harness.service.store.run(
+                deliveries.note_phase, sent["message_id"], taken.lease_id, "typing"
+            )
             if was_given:
                 claude_session.take(
                     agent.home, "one", {"message": {"content": f"[Tessera wake {sent['message_id']}"}}
                 )
             (agent.home / "one.log").unlink(missing_ok=True)
             for _ in range(4):
-                room.pass_seconds(7)
+                wake_harness.pass_seconds(7)
 
             def acknowledged(message_id: str = sent["message_id"]) -> bool:
-                room.pass_seconds(1)
-                return bool(room.message(message_id)["state"] == "acknowledged")
+                wake_harness.pass_seconds(1)
+                return bool(wake_harness.message(message_id)["state"] == "acknowledged")
 
             until(acknowledged, "the wake to be acknowledged")
             assert len(received(agent.home, "one")) == (0 if was_given else 1)
     finally:
         agent.end()
-        room.close()
+        wake_harness.close()
 
 
 def test_doctor_lists_sessions_outside_known_repositories(
     daemon: Daemon, start_session: Callable[..., ClaudeSession]
 ) -> None:
     """A session outside gita's repositories is listed as unable to receive wakes, not as ok or faulty."""
-    (daemon.folder / "repos" / "elsewhere").mkdir()
+    (daemon.directory / "repos" / "elsewhere").mkdir()
     start_session("one", repo="elsewhere")
     until(lambda: daemon.client.call("sessions")["sessions"], "the session")
 

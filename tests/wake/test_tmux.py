@@ -116,7 +116,7 @@ def test_synchronised_panes(daemon: Daemon, tmux: Tmux) -> None:
     """With synchronised panes, only the registered pane receives the wake and its Enter."""
     daemon.start()
     pane, log = tmux.composer()
-    other = Log(tmux.folder / "other")
+    other = Log(tmux.directory / "other")
     tmux("split-window", "-t", pane, sys.executable, str(HERE / "composer.py"), "--log", str(other.path))
     until(lambda: other.events("start"), "the other composer")
     tmux("set-option", "-w", "-t", pane, "synchronize-panes", "on")
@@ -157,10 +157,10 @@ def test_plain_reader_gets_one_line(daemon: Daemon, tmux: Tmux) -> None:
     assert "xxx" not in tmux.screen(pane)
 
 
-def test_prompt_toolkit(daemon: Daemon, tmux: Tmux, folder: Path) -> None:
+def test_prompt_toolkit(daemon: Daemon, tmux: Tmux, directory: Path) -> None:
     """A prompt_toolkit input box receives a multi-line wake and an 8 KiB wake intact."""
     daemon.start()
-    app, log = folder / "app.py", Log(folder / "ptk")
+    app, log = directory / "app.py", Log(directory / "ptk")
     app.write_text(f"""
 import json
 from prompt_toolkit import PromptSession

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.lite.workspace_helpers import furnish, put
+from tests.lite.workspace_helpers import put, set_up_workspace
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
@@ -11,7 +11,7 @@ VERBS = ("claim_next", "claim_task", "recover_claims")
 
 def test_claim_needs_an_idempotency_key(harness: StoreHarness) -> None:
     """A claim needs a valid idempotency key."""
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     task_id = put(harness.store)
     for key in ("", "two words", "x" * 256, "é"):
         refused(harness, "invalid_request", harness.store.claim_next, "drafts", "agt_ann", key)
@@ -20,14 +20,14 @@ def test_claim_needs_an_idempotency_key(harness: StoreHarness) -> None:
 
 def test_task_outside_a_workspace_cannot_be_claimed(harness: StoreHarness) -> None:
     """A task outside a workspace, or one that does not exist, cannot be claimed."""
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     for task_id in (harness.enqueue("q"), "none"):
         refused(harness, "not_found", harness.store.claim_task, task_id, "agt_ann", "once")
 
 
 def test_agent_key_needs_a_workspace_and_no_other_scope(harness: StoreHarness) -> None:
     """The `agent:runtime` scope needs an existing workspace and excludes other scopes."""
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     issue = harness.store.issue_key
     for grant in (
         {"scopes": ["agent:runtime"]},

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.lite.claim_message import Commitments, decode
-from tests.lite.workspace_helpers import ROLE, furnish, put
+from tests.lite.workspace_helpers import ROLE, put, set_up_workspace
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 
@@ -13,7 +13,7 @@ VERBS = ("topic_messages", "workspace_secret")
 def test_rows_of_a_topic(harness: StoreHarness) -> None:
     """A role's rows come in pages, in order; a role that nobody has claimed in has none."""
     store = harness.store
-    furnish(store)
+    set_up_workspace(store)
     assert store.topic_messages(ROLE).messages == []
     for _ in range(3):
         put(store)
@@ -33,7 +33,7 @@ def test_foreign_role_looks_missing(harness: StoreHarness) -> None:
     """
     store = harness.store
     for workspace_id, queue in (("ws_a", "drafts"), ("ws_b", "letters")):
-        furnish(store, workspace_id, queue)
+        set_up_workspace(store, workspace_id, queue)
         put(store, workspace_id, queue)
         store.claim_next(queue, "agt_ann", "once")
     store.define_role("ws_b", "role_other", "Other")
@@ -55,7 +55,7 @@ def test_foreign_role_looks_missing(harness: StoreHarness) -> None:
 def test_only_the_owner_reads_the_secret(harness: StoreHarness) -> None:
     """Only the store's owner can read a workspace's secret, which reproduces the log's commitments."""
     store = harness.store
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     store.claim_next("drafts", "agt_ann", "once")
     names = Commitments(bytes.fromhex(store.workspace_secret("ws_a")))

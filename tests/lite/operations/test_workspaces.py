@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.lite.workspace_helpers import ROLE, furnish, put
+from tests.lite.workspace_helpers import ROLE, put, set_up_workspace
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused, unchanged
 
@@ -20,7 +20,7 @@ TASK = dict(workspace_id="ws_a", queue_id="drafts", title="T", brief="B", requir
 def test_workspace_shows_its_latest_definitions(harness: StoreHarness) -> None:
     """A workspace shows its roles, queues and agents as they were defined last."""
     store = harness.store
-    furnish(store)
+    set_up_workspace(store)
     role = store.define_role("ws_a", ROLE, "Author", lease_seconds=60, accounts=["0.0.9", "0.0.2", "0.0.9"])
     store.define_agent("ws_a", "agt_ann", [ROLE, ROLE], ["b", "a", "b"], active=False)
     store.define_workspace("ws_a", "Another name")
@@ -37,17 +37,17 @@ def test_workspace_shows_its_latest_definitions(harness: StoreHarness) -> None:
 
 def test_redefining_keeps_the_secret_and_topics(harness: StoreHarness) -> None:
     """Renaming does not change a workspace's secret or a role's topic."""
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     before = harness.store.workspace("ws_a").roles[0].topic_id
     harness.store.define_workspace("ws_a", "Another name")
     assert harness.store.define_role("ws_a", ROLE, "Another name").topic_id == before
-    furnish(harness.store, "ws_b", "letters")
+    set_up_workspace(harness.store, "ws_b", "letters")
     assert harness.store.workspace("ws_b").roles[0].topic_id != before
 
 
 def test_a_topic_belongs_to_one_role(harness: StoreHarness) -> None:
     """A role keeps its topic, and no other role gets it."""
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     topic = harness.store.workspace("ws_a").roles[0].topic_id
     refused(harness, "invalid_state", harness.store.define_role, "ws_a", ROLE, "W", topic_id="0.0.78")
     refused(harness, "idempotency_conflict", harness.store.define_role, "ws_a", "role_b", "B", topic_id=topic)
@@ -59,7 +59,7 @@ def test_redefining_keeps_omitted_fields(harness: StoreHarness) -> None:
     """Defining a role or an agent again changes what is given, and nothing else; a lease of None is the
     queue's.
     """
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     role = harness.store.define_role("ws_a", ROLE, "Writer", lease_seconds=60, accounts=["0.0.2"])
     assert harness.store.define_role("ws_a", ROLE, "Writer") == role
     changed = harness.store.define_role("ws_a", ROLE, "Writer", lease_seconds=None, accounts=[])
@@ -74,7 +74,7 @@ def test_redefining_keeps_omitted_fields(harness: StoreHarness) -> None:
 
 def test_topic_must_be_in_the_configured_log(harness: StoreHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     """A new role needs a topic on a network and must not have one locally. Existing roles can be renamed."""
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     error = refused(
         harness, "invalid_request", harness.store.define_role, "ws_a", "role_b", "B", topic_id="0.0.7"
     )
@@ -90,8 +90,8 @@ def test_topic_must_be_in_the_configured_log(harness: StoreHarness, monkeypatch:
 
 def test_only_an_unused_queue_can_be_assigned(harness: StoreHarness) -> None:
     """A queue that had a task or belongs to another workspace cannot be assigned. Reassigning is a no-op."""
-    furnish(harness.store)
-    furnish(harness.store, "ws_b", "letters")
+    set_up_workspace(harness.store)
+    set_up_workspace(harness.store, "ws_b", "letters")
     unchanged(harness, harness.store.assign_queue, "ws_a", "drafts")
     refused(harness, "invalid_state", harness.store.assign_queue, "ws_b", "drafts")
     harness.enqueue("q")
@@ -105,7 +105,7 @@ def test_only_an_unused_queue_can_be_assigned(harness: StoreHarness) -> None:
 
 def test_an_agent_has_roles_that_exist(harness: StoreHarness) -> None:
     """An agent can only have roles from its own workspace."""
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     refused(harness, "not_found", harness.store.define_agent, "ws_a", "agt_ann", ["role_none"])
     refused(harness, "not_found", harness.store.define_agent, "ws_none", "agt_ann")
     refused(harness, "invalid_request", harness.store.define_agent, "ws_a", "ann")
@@ -114,8 +114,8 @@ def test_an_agent_has_roles_that_exist(harness: StoreHarness) -> None:
 def test_task_references_must_be_in_its_workspace(harness: StoreHarness) -> None:
     """A task's queue, role and dependencies must all be in its workspace."""
     store = harness.store
-    furnish(store)
-    furnish(store, "ws_b", "letters")
+    set_up_workspace(store)
+    set_up_workspace(store, "ws_b", "letters")
     other, plain = put(store, "ws_b", "letters"), harness.enqueue("q")
     for wrong in (
         {"workspace_id": "ws_none"},
@@ -140,7 +140,7 @@ def test_task_references_must_be_in_its_workspace(harness: StoreHarness) -> None
 
 def test_definitions_are_for_admin_keys(harness: StoreHarness) -> None:
     """Neither a plain key nor a workspace's own defines anything."""
-    furnish(harness.store)
+    set_up_workspace(harness.store)
     agents = harness.key(scopes=["agent:runtime"], workspace_id="ws_a")
     for key in (harness.key(), agents):
         refused(harness, "scope_denied", key.define_workspace, "ws_c", "C")
@@ -155,7 +155,7 @@ def test_queries_show_only_the_callers_workspace(harness: StoreHarness) -> None:
     """Another workspace looks like one that does not exist, and its claims are not listed."""
     store = harness.store
     for name, queue in (("ws_a", "drafts"), ("ws_b", "letters")):
-        furnish(store, name, queue)
+        set_up_workspace(store, name, queue)
         put(store, name, queue)
         store.claim_next(queue, "agt_ann", "once")
     key = harness.key(scopes=["agent:runtime"], workspace_id="ws_a")
@@ -177,7 +177,7 @@ def test_queries_show_only_the_callers_workspace(harness: StoreHarness) -> None:
 def test_claims_page(harness: StoreHarness) -> None:
     """Claims come a page at a time, oldest first, and can be narrowed by state and topic."""
     store = harness.store
-    furnish(store)
+    set_up_workspace(store)
     for _ in range(3):
         put(store)
         store.claim_next("drafts", "agt_ann", harness.name())

@@ -26,7 +26,7 @@ def sha(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()
 
 
-class Sent:
+class AgentFiles:
     """Direct access to an agent's ledger in `resources/sent` and to its mailboxes."""
 
     def __init__(self, catalog: Path, address: str) -> None:
@@ -36,7 +36,7 @@ class Sent:
         self.index = self.path / "index.json"
         self.active = self.path / "active.json"
 
-    def folder(self, name: str) -> Path:
+    def directory(self, name: str) -> Path:
         return self.path / name
 
     def names(self, name: str) -> list[str]:
@@ -107,9 +107,11 @@ def load(path: Path) -> Any:
     return json.loads(path.read_bytes())
 
 
-def snapshot(folder: Path) -> dict[str, bytes]:
+def snapshot(directory: Path) -> dict[str, bytes]:
     """Map the relative path of every file under a directory to its content."""
-    return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+    return {
+        str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()
+    }
 
 
 def run(

@@ -12,11 +12,11 @@ from typing import Any
 CHANGES = ("open", "write", "fsync", "link", "rename", "unlink", "mkdir")
 
 
-class Death(BaseException):
+class SimulatedCrash(BaseException):
     """A simulated process crash."""
 
 
-class Failing:
+class FailingOs:
     """An `os` replacement that fails the nth write operation and, if `lasting`, all later ones."""
 
     def __init__(self, nth: int, errno: int, *, lasting: bool, spared: tuple[str, ...] = ()) -> None:
@@ -45,12 +45,12 @@ class Failing:
         return call
 
 
-class Noted:
+class RecordingOs:
     """An `os` replacement that records each write and sync, and can crash at the nth one."""
 
-    def __init__(self, dies_at: int = 0) -> None:
-        self.notes: list[tuple[Any, ...]] = []
-        self.left = dies_at
+    def __init__(self, crash_at: int = 0) -> None:
+        self.operations: list[tuple[Any, ...]] = []
+        self.left = crash_at
         self.renamed_at = 0  # the number of the last operation that was a rename
         self._changes = 0
         self._paths: dict[int, str] = {}
@@ -59,7 +59,7 @@ class Noted:
         self.left -= 1
         self._changes += 1
         if self.left == 0:
-            raise Death
+            raise SimulatedCrash
 
     def __getattr__(self, name: str) -> Any:
         return getattr(os, name)
@@ -73,39 +73,39 @@ class Noted:
         fd = os.open(name, flags, mode, dir_fd=dir_fd)
         self._paths[fd] = self._at(name, dir_fd)
         if flags & os.O_CREAT:
-            self.notes.append(("create", self._paths[fd]))
+            self.operations.append(("create", self._paths[fd]))
         return fd
 
     def write(self, fd: int, content: bytes) -> int:
         self._count_operation()
         size = os.write(fd, content)
-        self.notes.append(("write", self._paths[fd], bytes(content[:size])))
+        self.operations.append(("write", self._paths[fd], bytes(content[:size])))
         return size
 
     def fsync(self, fd: int) -> None:
         self._count_operation()
-        self.notes.append(("fsync", self._paths[fd]))
+        self.operations.append(("fsync", self._paths[fd]))
 
     def link(self, src: str, dst: str, *, src_dir_fd: int, dst_dir_fd: int, follow_symlinks: bool) -> None:
         self._count_operation()
         os.link(src, dst, src_dir_fd=src_dir_fd, dst_dir_fd=dst_dir_fd, follow_symlinks=follow_symlinks)
-        self.notes.append(("link", self._at(src, src_dir_fd), self._at(dst, dst_dir_fd)))
+        self.operations.append(("link", self._at(src, src_dir_fd), self._at(dst, dst_dir_fd)))
 
     def rename(self, src: str, dst: str, *, src_dir_fd: int, dst_dir_fd: int) -> None:
         self._count_operation()
         os.rename(src, dst, src_dir_fd=src_dir_fd, dst_dir_fd=dst_dir_fd)
         self.renamed_at = self._changes
-        self.notes.append(("rename", self._at(src, src_dir_fd), self._at(dst, dst_dir_fd)))
+        self.operations.append(("rename", self._at(src, src_dir_fd), self._at(dst, dst_dir_fd)))
 
     def unlink(self, name: str, *, dir_fd: int) -> None:
         self._count_operation()
         os.unlink(name, dir_fd=dir_fd)
-        self.notes.append(("unlink", self._at(name, dir_fd)))
+        self.operations.append(("unlink", self._at(name, dir_fd)))
 
     def mkdir(self, name: str, mode: int = 0o777, *, dir_fd: int | None = None) -> None:
         self._count_operation()
         os.mkdir(name, mode, dir_fd=dir_fd)
-        self.notes.append(("mkdir", self._at(name, dir_fd)))
+        self.operations.append(("mkdir", self._at(name, dir_fd)))
 
 
 @dataclass
@@ -129,7 +129,7 @@ def apply(names: dict[str, int], change: dict[str, int | None]) -> None:
             names[name] = file
 
 
-class Disk:
+class SimulatedDisk:
     """A simulated disk that replays recorded operations and shows what could survive a power cut.
 
     A file keeps its synced content, or some of what was written since. A directory keeps its synced entries
@@ -153,28 +153,28 @@ class Disk:
             ):
                 names[path.name] = file
 
-    def play(self, note: tuple[Any, ...]) -> None:
+    def replay(self, operation: tuple[Any, ...]) -> None:
         """Apply one recorded operation."""
-        operation, path, *more = note
+        kind, path, *more = operation
         parent_path, name = os.path.split(path)
         directory = self.directories[parent_path]
-        if operation == "create":
+        if kind == "create":
             file = len(self.written) + 1
             self.written[file], self.synced[file] = b"", b""
             directory.change(**{name: file})
-        elif operation == "write":
+        elif kind == "write":
             self.written[directory.now[name]] += more[0]
-        elif operation == "fsync" and directory.now.get(name, self.DIRECTORY) == self.DIRECTORY:
+        elif kind == "fsync" and directory.now.get(name, self.DIRECTORY) == self.DIRECTORY:
             self.directories[path].synced_entries = dict(self.directories[path].now)
             self.directories[path].unsynced.clear()
-        elif operation == "fsync":
+        elif kind == "fsync":
             self.synced[directory.now[name]] = self.written[directory.now[name]]
-        elif operation == "mkdir":
+        elif kind == "mkdir":
             directory.change(**{name: self.DIRECTORY})
-        elif operation == "unlink":
+        elif kind == "unlink":
             directory.change(**{name: None})
-        elif operation in ("link", "rename"):
-            self._link(directory, name, more[0], moved=operation == "rename")
+        elif kind in ("link", "rename"):
+            self._link(directory, name, more[0], moved=kind == "rename")
 
     def _link(self, directory: Directory, name: str, target: str, *, moved: bool) -> None:
         parent_path, new = os.path.split(target)
@@ -187,25 +187,25 @@ class Disk:
         if moved:
             directory.change(**{name: None})
 
-    def leave(self, target: Path, chance: random.Random) -> None:
+    def cut_power(self, target: Path, rng: random.Random) -> None:
         """Write one possible result of a power cut to `target`."""
-        self._leave(str(self.root), target, chance)
+        self._write_survivors(str(self.root), target, rng)
 
-    def _leave(self, source: str, target: Path, chance: random.Random) -> None:
+    def _write_survivors(self, source: str, target: Path, rng: random.Random) -> None:
         target.mkdir(exist_ok=True)
         directory = self.directories[source]
         names = dict(directory.synced_entries)
-        survival_rate = chance.choice((0.0, 0.5, 1.0))
+        survival_rate = rng.choice((0.0, 0.5, 1.0))
         for change in directory.unsynced:
-            if chance.random() < survival_rate:
+            if rng.random() < survival_rate:
                 apply(names, change)
         for name, file in names.items():
             if file == self.DIRECTORY:
-                self._leave(f"{source}/{name}", target / name, chance)
+                self._write_survivors(f"{source}/{name}", target / name, rng)
             else:
-                (target / name).write_bytes(self._content(file, chance))
+                (target / name).write_bytes(self._content(file, rng))
 
-    def _content(self, file: int, chance: random.Random) -> bytes:
+    def _content(self, file: int, rng: random.Random) -> bytes:
         if self.synced[file] == self.written[file]:
             return self.synced[file]
-        return chance.choice((self.synced[file], self.written[file], self.written[file][:7]))
+        return rng.choice((self.synced[file], self.written[file], self.written[file][:7]))

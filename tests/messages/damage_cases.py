@@ -11,33 +11,33 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.messages.ground import Sent, canonical, load, sha
+from tests.messages.catalog_helpers import AgentFiles, canonical, load, sha
 
-Damage = Callable[[Sent], object]
+Damage = Callable[[AgentFiles], object]
 OTHER = "1800000009999-zzzzzz.md"
 
 
-def row(sent: Sent, position: int = 1) -> Path:
-    return sent.folder("messages") / sent.names("messages")[position]
+def row(sent: AgentFiles, position: int = 1) -> Path:
+    return sent.directory("messages") / sent.names("messages")[position]
 
 
-def node(sent: Sent, position: int = 1) -> Path:
+def node(sent: AgentFiles, position: int = 1) -> Path:
     """Return the path of a commit node, where 0 is the newest."""
-    return sent.folder("commits") / f"{sent.chain()[position][0]}.json"
+    return sent.directory("commits") / f"{sent.chain()[position][0]}.json"
 
 
-def relink(sent: Sent, position: int, **changes: object) -> None:
+def relink(sent: AgentFiles, position: int, **changes: object) -> None:
     """Change one node, then rewrite it, all newer nodes and the head with correct digests."""
     chain = sent.chain()
     for name, _ in chain[: position + 1]:
-        (sent.folder("commits") / f"{name}.json").unlink()
+        (sent.directory("commits") / f"{name}.json").unlink()
     tip = sent.put_node({**chain[position][1], **changes})
     for _, newer in reversed(chain[:position]):
         tip = sent.put_node({**newer, "previous": tip})
     sent.put_head(tip=tip)
 
 
-def same_row(sent: Sent) -> dict[str, object]:
+def same_row(sent: AgentFiles) -> dict[str, object]:
     """Return the newest node's reference to its row."""
     return {key: sent.chain()[0][1][key] for key in ("filename", "rowDigest")}
 
@@ -48,21 +48,21 @@ def replace_file(path: Path, make: Callable[[Path], object]) -> None:
     make(path)
 
 
-def edited(path: Path, **changes: object) -> None:
+def edit_document(path: Path, **changes: object) -> None:
     path.write_bytes(canonical({**load(path), **changes}))
 
 
-def receipt(sent: Sent) -> Path:
-    return sent.folder("keys") / sent.names("keys")[0]
+def receipt(sent: AgentFiles) -> Path:
+    return sent.directory("keys") / sent.names("keys")[0]
 
 
-def foreign_receipt(sent: Sent, **changes: object) -> None:
+def foreign_receipt(sent: AgentFiles, **changes: object) -> None:
     """Write a valid receipt for an idempotency key that no row uses."""
     value = {**load(receipt(sent)), "key": "other", **changes}
     sent.put(f"keys/{sha(canonical([value['to'], value['key']]))}.json", value)
 
 
-def repeated_key(sent: Sent) -> None:
+def repeated_key(sent: AgentFiles) -> None:
     """Commit an extra row that reuses another row's idempotency key."""
     record = {**load(row(sent, 1)), "filename": OTHER, "ts": 1800000009999}
     sent.put(f"messages/{OTHER}.json", record)
@@ -77,7 +77,7 @@ def repeated_key(sent: Sent) -> None:
     sent.put_head(count=head["count"] + 1, tip=sent.put_node(node))
 
 
-def add_pending(sent: Sent, position: int, active: bool = False, **changes: object) -> None:
+def add_pending(sent: AgentFiles, position: int, active: bool = False, **changes: object) -> None:
     """Write a pending record copied from a row, optionally with its active marker."""
     record = {**load(row(sent, position)), **changes}
     sent.put_pending(record)
@@ -85,7 +85,7 @@ def add_pending(sent: Sent, position: int, active: bool = False, **changes: obje
         sent.put_active(record)
 
 
-def in_flight(sent: Sent, *, upto: str) -> dict[str, object]:
+def in_flight(sent: AgentFiles, *, upto: str) -> dict[str, object]:
     """Write a fourth message as a sender would leave it after step `upto`, and return its node."""
     record = {**load(row(sent, 2)), "filename": OTHER, "ts": 1800000009999, "body": "four\n"}
     sent.put_pending(record)
@@ -131,24 +131,26 @@ ROWS: dict[str, tuple[Damage, str]] = {
     "the first missing": (lambda s: row(s, 0).unlink(), "missing committed sent record 1800000000000"),
     "extra": (lambda s: s.put(f"messages/{OTHER}.json", {**load(row(s)), "filename": OTHER}),
               f"unexplained sent record {OTHER}"),
-    "substituted": (lambda s: edited(row(s), body="another\n"), "sent row digest mismatch: 1800000001000"),
+    "substituted": (lambda s: edit_document(row(s), body="another\n"),
+                    "sent row digest mismatch: 1800000001000"),
     "swapped": (lambda s: row(s, 0).write_bytes(row(s, 1).read_bytes()), "does not match its payload"),
     "corrupt": (lambda s: row(s).write_bytes(row(s).read_bytes()[:-2]), "reading sent record"),
-    "of another version": (lambda s: edited(row(s), version=3), "unsupported sent record version 3"),
-    "with an unknown field": (lambda s: edited(row(s), more=1), "unknown field `more`"),
+    "of another version": (lambda s: edit_document(row(s), version=3), "unsupported sent record version 3"),
+    "with an unknown field": (lambda s: edit_document(row(s), more=1), "unknown field `more`"),
     "not named .json": (lambda s: s.put("messages/x", b""), "unexpected sent record entry 'x'"),
-    "with a non-UTF-8 name": (lambda s: (s.folder("messages") / "\udcff").write_bytes(b""), "is not UTF-8"),
+    "with a non-UTF-8 name": (lambda s: (s.directory("messages") / "\udcff").write_bytes(b""),
+                              "is not UTF-8"),
     "a directory": (lambda s: replace_file(row(s), Path.mkdir), "is not a regular file"),
     "a link": (lambda s: replace_file(row(s), lambda p: p.symlink_to(row(s, 0))), "Too many levels"),
-    "directory replaced by a file": (lambda s: (shutil.rmtree(s.folder("messages")),
-                                         s.folder("messages").write_bytes(b"")), "Not a directory"),
-    "all gone": (lambda s: shutil.rmtree(s.folder("messages")), "missing committed sent record"),
+    "directory replaced by a file": (lambda s: (shutil.rmtree(s.directory("messages")),
+                                         s.directory("messages").write_bytes(b"")), "Not a directory"),
+    "all gone": (lambda s: shutil.rmtree(s.directory("messages")), "missing committed sent record"),
 }  # fmt: skip
 NODES: dict[str, tuple[Damage, str]] = {
     "missing": (lambda s: node(s).unlink(), "missing sent commit node"),
     "the newest missing": (lambda s: node(s, 0).unlink(), "missing sent commit node"),
     "extra": (lambda s: s.put_node({**s.chain()[0][1], "ordinal": 9}), "unexplained sent commit node"),
-    "under another name": (lambda s: edited(node(s), ordinal=7), "sent commit filename mismatch"),
+    "under another name": (lambda s: edit_document(node(s), ordinal=7), "sent commit filename mismatch"),
     "with a wrong ordinal": (lambda s: relink(s, 1, ordinal=7), "ordinal mismatch: .* has 7, expected 2"),
     "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "missing sent commit node 000"),
     "that ends too early": (lambda s: relink(s, 1, previous=None), "count/genesis mismatch: 1 nodes"),
@@ -165,10 +167,13 @@ KEYS: dict[str, tuple[Damage, str]] = {
     "missing": (lambda s: receipt(s).unlink(), "is missing its idempotency receipt"),
     "for two rows": (repeated_key, f"is missing its idempotency receipt: {OTHER}"),
     "extra": (foreign_receipt, "unexplained sent idempotency receipt"),
-    "for another row": (lambda s: edited(receipt(s), recordDigest="0" * 64), "differs from committed row"),
-    "for another file": (lambda s: edited(receipt(s), filename=OTHER), "differs from committed row"),
-    "under another name": (lambda s: edited(receipt(s), key="other"), "sent key filename mismatch"),
-    "of another version": (lambda s: edited(receipt(s), version=2), "unsupported sent key version 2"),
+    "for another row": (
+        lambda s: edit_document(receipt(s), recordDigest="0" * 64),
+        "differs from committed row",
+    ),
+    "for another file": (lambda s: edit_document(receipt(s), filename=OTHER), "differs from committed row"),
+    "under another name": (lambda s: edit_document(receipt(s), key="other"), "sent key filename mismatch"),
+    "of another version": (lambda s: edit_document(receipt(s), version=2), "unsupported sent key version 2"),
     "corrupt": (lambda s: receipt(s).write_bytes(b"\xff"), "reading sent idempotency receipt"),
     "not named .json": (lambda s: s.put("keys/x", b""), "unexpected sent key entry 'x'"),
 }
@@ -181,7 +186,7 @@ INTENTS: dict[str, tuple[Damage, str]] = {
     "for an older row": (lambda s: add_pending(s, 1), "is missing its active marker: 1800000001000"),
     "for the newest row, but another": (lambda s: add_pending(s, 2, body="b"), "differs from head tip"),
     "with the pointer to another": (lambda s: (add_pending(s, 2, True),
-                                               edited(s.active, recordDigest="0" * 64)),
+                                               edit_document(s.active, recordDigest="0" * 64)),
                                     "active sent intent differs from pending record"),
     "a pointer alone, to nothing": (lambda s: s.put_active({**load(row(s)), "filename": OTHER}),
                                     f"active sent intent {OTHER} is not committed"),
@@ -190,6 +195,7 @@ INTENTS: dict[str, tuple[Damage, str]] = {
                                         "differs from committed row"),
     "both, for an older row": (lambda s: add_pending(s, 1, True), "before the newest row"),
     "a corrupt pointer": (lambda s: s.active.write_bytes(b"{}"), "reading active sent intent"),
-    "a pointer of another version": (lambda s: (s.put_active(load(row(s, 2))), edited(s.active, version=2)),
+    "a pointer of another version": (lambda s: (s.put_active(load(row(s, 2))),
+                                                edit_document(s.active, version=2)),
                                      "unsupported active sent version 2"),
 }  # fmt: skip
