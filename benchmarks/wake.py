@@ -47,7 +47,7 @@ def disk(directory: Path) -> float:
 
 def sends(daemon: Daemon) -> float:
     """Return the median milliseconds for a send, with one client and a new connection each time."""
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")}, delivery_ack_mode="injected")
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")}, delivery_ack_mode="injected")
     numbers = iter(range(SENDS))
     return median([timed(lambda: daemon.send(f"s{next(numbers)}", "x" * 200)) for _ in range(SENDS)])
 
