@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 from tests.support.store_fixtures import harness, new_store
-from tests.wake.conftest import daemon, folder, room, tmux
+from tests.wake.conftest import daemon, directory, tmux, wake_harness
 
-__all__ = ["daemon", "folder", "harness", "new_store", "room", "tmux"]
+__all__ = ["daemon", "directory", "harness", "new_store", "tmux", "wake_harness"]

@@ -19,7 +19,7 @@ from tessera.testing import World
 from tests.lite.hedera_stand_in import Network, running
 from tests.lite.log_helpers import message, rows
 from tests.lite.on_network import store_on, topic_of
-from tests.lite.workspace_helpers import ROLE, claims, fresh, furnish, messages, put, won
+from tests.lite.workspace_helpers import ROLE, claims, fresh, messages, put, set_up_workspace, won
 
 
 @pytest.fixture
@@ -84,7 +84,7 @@ def test_c06_message_size_limits(store: Tessera) -> None:
     A larger message is rejected before it is sent, and one chunk of a multi-chunk message is not a claim.
     """
     workspace_id, agent, queue = "ws_" + "w" * 64, "agt_" + "a" * 64, "q" * 64
-    furnish(store, workspace_id, queue, agent)
+    set_up_workspace(store, workspace_id, queue, agent)
     put(store, workspace_id, queue, task_id="t" * 128)
     response = store.claim_next(queue, agent, "k" * 255, lease_seconds=3_600)
     (row,) = store.topic_messages(ROLE).messages
@@ -147,7 +147,7 @@ def test_c13_the_schema_is_an_allow_list(store: Tessera) -> None:
             {"claim_id": f"clm_{name}"},
         ):
             assert decode(msgspec.json.encode({**right, **wrong})) is None
-    furnish(store)
+    set_up_workspace(store)
     store.define_agent("ws_a", "agt_off", [ROLE], active=False)
     assert store.claim_next("drafts", "agt_ann", fresh()).status == "no_tasks"
     put(store, required_capabilities=["french"])

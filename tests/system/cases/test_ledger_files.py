@@ -18,11 +18,11 @@ from tessera.messages.errors import IncompleteCoverage, LedgerDamaged, MessageCo
 from tessera.messages.json_rows import Partial, Since
 from tessera.messages.json_rows import Unavailable as NoLedger
 from tessera.testing import DEATH, World
-from tests.messages.damages import edited, row
-from tests.messages.ground import ALICE, BOB, CAROL, Sent, load, run
-from tests.messages.noted import Death, Failing
-from tests.messages.test_crashes import POINTS, mortal
-from tests.messages.test_races import PROCESSES, SENDS, crowd, told_by
+from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, load, run
+from tests.messages.damage_cases import edit_document, row
+from tests.messages.fake_os import FailingOs, SimulatedCrash
+from tests.messages.test_crashes import POINTS, crashing_runtime
+from tests.messages.test_races import PROCESSES, SENDS, collect_output, start_senders
 
 
 @pytest.fixture
@@ -40,39 +40,39 @@ def catalog(mail: Mail) -> Path:
 
 
 @pytest.fixture
-def alice(catalog: Path) -> Sent:
-    return Sent(catalog, ALICE)
+def alice(catalog: Path) -> AgentFiles:
+    return AgentFiles(catalog, ALICE)
 
 
 @pytest.fixture
-def bob(catalog: Path) -> Sent:
-    return Sent(catalog, BOB)
+def bob(catalog: Path) -> AgentFiles:
+    return AgentFiles(catalog, BOB)
 
 
 def send_and_crash(mail: Mail, world: World, point: str, key: str | None = None) -> bool:
     """Send "hello" from Alice to Bob with a simulated crash at `point`. Return True if it crashed."""
-    with messages.open(mail.catalog.path, runtime=mortal(world, point)) as sender:
+    with messages.open(mail.catalog.path, runtime=crashing_runtime(world, point)) as sender:
         try:
             sender.send(ALICE, BOB, "hello", idempotency_key=key)
-        except Death:
+        except SimulatedCrash:
             return True
     return False
 
 
 @pytest.mark.parametrize("one_sender", [False, True])
-def test_l01_concurrent_senders(mail: Mail, catalog: Path, bob: Sent, one_sender: bool) -> None:
+def test_l01_concurrent_senders(mail: Mail, catalog: Path, bob: AgentFiles, one_sender: bool) -> None:
     """L01: concurrent sends lose and duplicate nothing, and the sent list never shrinks."""
     senders = [ALICE] * PROCESSES if one_sender else [f"h.s{number}" for number in range(PROCESSES)]
     for sender in {*senders} - {ALICE}:
         mail.add_agent(sender)
-    processes = crowd(catalog, senders)
+    processes = start_senders(catalog, senders)
     known: set[str] = set()
     with messages.open(catalog) as reader:
         while any(process.poll() is None for process in processes):
             listed = {sent.filename for sent in reader.sent(senders[0]).messages}
             assert known <= listed
             known = listed
-    sent_names = told_by(processes)
+    sent_names = collect_output(processes)
 
     assert len({*sent_names}) == PROCESSES * SENDS == len(bob.inbox())
     assert sum(certain_count(mail.sent(sender)) for sender in {*senders}) == len(sent_names)
@@ -89,7 +89,7 @@ def test_l03_crashed_sender_leaves_no_lock(mail: Mail, catalog: Path, point: str
     assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_l03_directory_in_place_of_lock_file(mail: Mail, alice: Sent) -> None:
+def test_l03_directory_in_place_of_lock_file(mail: Mail, alice: AgentFiles) -> None:
     """L03: a directory in place of the lock file is an error for readers and senders, not an empty list."""
     mail.send(ALICE, BOB, "hello")
     (alice.path / ".lock").unlink()
@@ -100,7 +100,9 @@ def test_l03_directory_in_place_of_lock_file(mail: Mail, alice: Sent) -> None:
             action()
 
 
-def test_l05_names_after_a_restored_copy(mail: Mail, alice: Sent, bob: Sent, world: World) -> None:
+def test_l05_names_after_a_restored_copy(
+    mail: Mail, alice: AgentFiles, bob: AgentFiles, world: World
+) -> None:
     """L05: after an older copy is restored and the clock is set back, no name is reused or file
     overwritten.
     """
@@ -119,7 +121,7 @@ def test_l05_names_after_a_restored_copy(mail: Mail, alice: Sent, bob: Sent, wor
 
 
 @pytest.mark.parametrize("damage", ["delete", "roll back"])
-def test_l05_deleted_or_rolled_back_head(mail: Mail, alice: Sent, damage: str) -> None:
+def test_l05_deleted_or_rolled_back_head(mail: Mail, alice: AgentFiles, damage: str) -> None:
     """L05: a deleted or rolled-back head leaves unexplained rows and raises `LedgerDamaged`."""
     mail.send(ALICE, BOB, "one")
     old = alice.index.read_bytes()
@@ -137,11 +139,11 @@ def test_l05_deleted_or_rolled_back_head(mail: Mail, alice: Sent, damage: str) -
     ("number", "first"), [(errno.ENOSPC, 1), (errno.EDQUOT, 2), (errno.EIO, 3), (errno.EROFS, 4)]
 )
 def test_l07_disk_error_during_send(
-    mail: Mail, catalog: Path, bob: Sent, monkeypatch: pytest.MonkeyPatch, number: int, first: int
+    mail: Mail, catalog: Path, bob: AgentFiles, monkeypatch: pytest.MonkeyPatch, number: int, first: int
 ) -> None:
     """L07: a disk error at any step is reported, no partial record counts, and a retry succeeds."""
     for nth in itertools.count(first, 4):
-        failing = Failing(nth, number, lasting=True)
+        failing = FailingOs(nth, number, lasting=True)
         before = {*bob.inbox()}
         with monkeypatch.context() as patch, messages.open(catalog) as sender:
             patch.setattr(directories, "os", failing)
@@ -161,16 +163,16 @@ def test_l07_disk_error_during_send(
 
 
 @pytest.mark.parametrize("gone", ["node", "row", "head", "node and row", "the head goes back"])
-def test_l08_truncated_ledger_is_detected(mail: Mail, alice: Sent, gone: str) -> None:
+def test_l08_truncated_ledger_is_detected(mail: Mail, alice: AgentFiles, gone: str) -> None:
     """L08: a truncated ledger is detected, unless the head and everything below it are rewritten together."""
     mail.send(ALICE, BOB, "one")
     old = alice.index.read_bytes()
     mail.send(ALICE, BOB, "two")
     (tip, node), _ = alice.chain()
     if "node" in gone:
-        (alice.folder("commits") / f"{tip}.json").unlink()
+        (alice.directory("commits") / f"{tip}.json").unlink()
     if "row" in gone:
-        (alice.folder("messages") / f"{node['filename']}.json").unlink()
+        (alice.directory("messages") / f"{node['filename']}.json").unlink()
     if "goes back" in gone:
         alice.index.write_bytes(old)
     elif "head" in gone:
@@ -200,7 +202,7 @@ def test_l09_readers_and_recovery_agree(mail: Mail, world: World, order: tuple[s
         assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_l10_message_archived_before_recovery(mail: Mail, bob: Sent, world: World) -> None:
+def test_l10_message_archived_before_recovery(mail: Mail, bob: AgentFiles, world: World) -> None:
     """L10: if the recipient archives a crashed sender's message, recovery treats identical bytes as
     delivered.
     """
@@ -217,7 +219,7 @@ def test_l10_message_archived_before_recovery(mail: Mail, bob: Sent, world: Worl
     assert bob.inbox() == []
 
 
-def test_l12_idempotency_key_scope(mail: Mail, alice: Sent, world: World) -> None:
+def test_l12_idempotency_key_scope(mail: Mail, alice: AgentFiles, world: World) -> None:
     """L12: an idempotency key binds one content to one recipient id, even after a crash before its
     receipt.
     """
@@ -238,7 +240,7 @@ def test_l12_idempotency_key_scope(mail: Mail, alice: Sent, world: World) -> Non
     assert mail.send(ALICE, BOB, "hello", idempotency_key="k") != first
 
 
-def test_l13_sent_list_reports_its_coverage(mail: Mail, alice: Sent, world: World) -> None:
+def test_l13_sent_list_reports_its_coverage(mail: Mail, alice: AgentFiles, world: World) -> None:
     """L13: a sent list is complete, marked partial or unavailable, and has a count only if that is
     certain.
     """
@@ -259,5 +261,5 @@ def test_l13_sent_list_reports_its_coverage(mail: Mail, alice: Sent, world: Worl
     ts = load(row(alice, 0))["ts"]
     assert [sent.filename for sent in mail.sent(ALICE, since=ts - 1).messages] == [name]
     assert mail.sent(ALICE, since=ts).messages == []
-    edited(alice.folder("commits") / f"{alice.chain()[0][0]}.json", ordinal=2)
+    edit_document(alice.directory("commits") / f"{alice.chain()[0][0]}.json", ordinal=2)
     assert count() == LedgerDamaged.code

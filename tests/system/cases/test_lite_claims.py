@@ -20,12 +20,12 @@ from tests.lite.workspace_helpers import (
     assert_sound,
     claims,
     fresh,
-    furnish,
     log_rows,
     messages,
     next_of,
     one_of,
     put,
+    set_up_workspace,
     won,
 )
 
@@ -35,7 +35,7 @@ def test_c04_one_key_one_message(store: Tessera) -> None:
 
     A retry with a different body conflicts immediately.
     """
-    furnish(store)
+    set_up_workspace(store)
     put(store), put(store)
     first = Steps(store, next_of(key="once")).until("append_message")
     again = Steps(store, next_of(key="once"))
@@ -53,7 +53,7 @@ def test_c07_agent_with_many_roles(store: Tessera, world: World) -> None:
 
     Recovery completes a claim that the agent abandoned.
     """
-    furnish(store)
+    set_up_workspace(store)
     roles = [f"role_{number}" for number in range(12)]
     for role in roles:
         store.define_role("ws_a", role, role)
@@ -79,7 +79,7 @@ def test_c11_two_readers_one_winner(tmp_path: Path, world: World) -> None:
     """
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
-        furnish(store)
+        set_up_workspace(store)
         task_id = put(store)
         ann = Steps(store, next_of("agt_ann", key="ann")).until("append_message")
         bob = Steps(store, one_of(task_id, "agt_bob", key="bob")).until("append_message")
@@ -109,8 +109,8 @@ def test_c14_lost_and_hidden_candidates(store: Tessera) -> None:
     Unassigned roles get no tasks, another workspace's queue looks nonexistent, and only the winner sees the
     brief.
     """
-    furnish(store)
-    furnish(store, "ws_b", "letters")
+    set_up_workspace(store)
+    set_up_workspace(store, "ws_b", "letters")
     first, second, third, fourth = (put(store, priority=9 - place) for place in range(4))
     ann = Steps(store, next_of()).until("append_message")
     Steps(store, one_of(first)).finish()
@@ -140,7 +140,7 @@ def test_c15_no_tasks_response_is_replayed_briefly(store: Tessera, world: World)
 
     Reusing the key of a lease that has ended gives a conflict, which can be retried with a new key.
     """
-    furnish(store)
+    set_up_workspace(store)
     nothing = store.claim_next("drafts", "agt_ann", "once")
     assert isinstance(nothing, NoTasks)
     put(store), put(store)

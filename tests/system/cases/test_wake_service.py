@@ -13,8 +13,8 @@ import pytest
 
 from tessera.testing import DEATH
 from tessera.wake.errors import NoService
-from tests.wake.conftest import Daemon, Room, Tmux, until
-from tests.wake.test_patience import Seat
+from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
+from tests.wake.test_patience import WrappedTerminal
 from tests.wake.test_tmux import attach
 
 TMUX_POINTS = ["wake.tmux.pasted", "wake.tmux.entered"]
@@ -46,7 +46,7 @@ def test_w14_application_that_reads_nothing(daemon: Daemon) -> None:
     endpoint.
     """
     daemon.start()
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")}, repos=["web"])
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")}, repos=["web"])
     master, slave = pty.openpty()
     stopped = (
         "import os, signal, tty; tty.setraw(0); os.write(1, b'\\x1b[?2004h> '); "
@@ -94,9 +94,9 @@ def test_w16_unusable_socket_path(daemon: Daemon, kind: str) -> None:
     """W16: the service exits if its socket path is too long or is a file, directory or link, which it
     keeps.
     """
-    run = daemon.folder / "run"
+    run = daemon.directory / "run"
     if kind == "long":
-        daemon.env["TESSERA_WAKE_HOME"] = str(daemon.folder / ("x" * 110))
+        daemon.env["TESSERA_WAKE_HOME"] = str(daemon.directory / ("x" * 110))
     else:
         run.mkdir(mode=0o700)
         {
@@ -130,16 +130,16 @@ def test_w16_socket_is_private_with_any_umask(daemon: Daemon) -> None:
         daemon.start()
     finally:
         os.umask(before)
-    daemon.register("file", {"path": str(daemon.folder / "out.txt")})
+    daemon.register("file", {"path": str(daemon.directory / "out.txt")})
     daemon.send("k")
     modes = {
         path.name: stat.S_IMODE(path.lstat().st_mode)
         for path in (
-            daemon.folder / "run",
+            daemon.directory / "run",
             daemon.socket,
             daemon.socket.with_name("wake.lock"),
-            daemon.folder / "state",
-            daemon.folder / "state" / "capture.jsonl",
+            daemon.directory / "state",
+            daemon.directory / "state" / "capture.jsonl",
         )
     }
     assert modes == {
@@ -152,19 +152,19 @@ def test_w16_socket_is_private_with_any_umask(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize("seconds", [60, 1_200])
-def test_w17_flood_at_a_blocked_endpoint(room: Room, seconds: int) -> None:
+def test_w17_flood_at_a_blocked_endpoint(wake_harness: WakeHarness, seconds: int) -> None:
     """W17: fifty wakes from five clients, held back while the user types, arrive in order in one attempt
     each.
     """
-    seat = Seat(room)
-    seat.press(b"draft")
-    sent = [room.send(f"k{n}", f"body {n}", client_id=f"c{n % 5}")["message_id"] for n in range(50)]
+    terminal = WrappedTerminal(wake_harness)
+    terminal.press(b"draft")
+    sent = [wake_harness.send(f"k{n}", f"body {n}", client_id=f"c{n % 5}")["message_id"] for n in range(50)]
     for _ in range(seconds // 2):
-        room.pass_seconds(2)
-    assert not seat.submitted
-    seat.press(b"\r")
+        wake_harness.pass_seconds(2)
+    assert not terminal.submitted
+    terminal.press(b"\r")
     for _ in range(3):
-        room.pass_seconds(2)
-    assert [text[14:32] for text in seat.submitted[1:]] == sent
-    receipts = [room.message(message_id) for message_id in sent]
+        wake_harness.pass_seconds(2)
+    assert [text[14:32] for text in terminal.submitted[1:]] == sent
+    receipts = [wake_harness.message(message_id) for message_id in sent]
     assert {(receipt["state"], receipt["total_attempts"]) for receipt in receipts} == {("injected", 1)}

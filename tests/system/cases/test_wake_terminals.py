@@ -12,7 +12,7 @@ from tessera.wake import deliveries
 from tessera.wake.endpoints.tmux import TmuxEndpoint, target_of
 from tessera.wake.errors import InvalidRequest
 from tessera.wake.message_text import sanitise
-from tests.wake.conftest import HERE, Daemon, Log, Room, Tmux, until
+from tests.wake.conftest import HERE, Daemon, Log, Tmux, WakeHarness, until
 from tests.wake.test_tmux import attach, body_of, until_deferred
 
 
@@ -146,7 +146,7 @@ def test_w12_respawned_pane_is_a_new_endpoint(daemon: Daemon, tmux: Tmux) -> Non
     old = attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected", "--attempts", "9")
     sent = daemon.send("k", endpoint_id=old)
     until_deferred(daemon, sent["message_id"], "dialog")
-    second = Log(tmux.folder / "second")
+    second = Log(tmux.directory / "second")
     tmux(
         "respawn-pane", "-k", "-t", pane, sys.executable, str(HERE / "composer.py"), "--log", str(second.path)
     )
@@ -160,15 +160,17 @@ def test_w12_respawned_pane_is_a_new_endpoint(daemon: Daemon, tmux: Tmux) -> Non
     assert len(log.lines()) == 1
 
 
-def test_w12_pane_respawned_before_enter(room: Room, tmux: Tmux) -> None:
+def test_w12_pane_respawned_before_enter(wake_harness: WakeHarness, tmux: Tmux) -> None:
     """W12: a pane respawned between the text and Enter gets no Enter, and the attempt records the reason."""
     pane, log = tmux.composer()
-    second = Log(tmux.folder / "second")
+    second = Log(tmux.directory / "second")
     target = msgspec.structs.asdict(target_of(tmux.socket, pane, bracketed=True))
-    endpoint_id = room.call("register", name="p", repos=["api"], kind="tmux", target=target)["endpoint_id"]
-    sent = room.send()
-    row = room.service.store.run(lambda tx: tx.one("endpoint", endpoint_id=endpoint_id))
-    delivery = room.service.store.run(deliveries.claim, sent["message_id"])
+    endpoint_id = wake_harness.call("register", name="p", repos=["api"], kind="tmux", target=target)[
+        "endpoint_id"
+    ]
+    sent = wake_harness.send()
+    row = wake_harness.service.store.run(lambda tx: tx.one("endpoint", endpoint_id=endpoint_id))
+    delivery = wake_harness.service.store.run(deliveries.claim, sent["message_id"])
 
     class Gate:
         async def typing(self) -> bool:
@@ -183,7 +185,7 @@ def test_w12_pane_respawned_before_enter(room: Room, tmux: Tmux) -> None:
         def late(self) -> bool:
             return False
 
-    result = room.do(TmuxEndpoint(row, real_runtime()).write(delivery, Gate()))
+    result = wake_harness.do(TmuxEndpoint(row, real_runtime()).write(delivery, Gate()))
     assert result.outcome in ("gone", "staged")  # the new process may reuse the old terminal device
     assert result.reason
     assert (log.submitted(), len(second.lines())) == ([], 1)

@@ -15,7 +15,7 @@ from tessera.lite.models import Claimed, NoTasks
 from tessera.lite.running_hash import GENESIS, entity, nanoseconds, running_hash
 from tessera.lite.winner import winners
 from tessera.testing import serving
-from tests.lite.workspace_helpers import assert_sound, claims, furnish, log_rows, put
+from tests.lite.workspace_helpers import assert_sound, claims, log_rows, put, set_up_workspace
 from tests.system.race.concurrency import LONG
 
 TASKS = 1_000 if LONG else 200
@@ -43,7 +43,7 @@ def path(tmp_path: Path) -> str:
     """The path of a store with a workspace, agents and tasks."""
     path = str(tmp_path / "store.db")
     with tessera.open(path) as store:
-        furnish(store, "ws_a", "drafts", *(f"agt_{side}{n}" for side in "ab" for n in range(AGENTS)))
+        set_up_workspace(store, "ws_a", "drafts", *(f"agt_{side}{n}" for side in "ab" for n in range(AGENTS)))
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda n: put(store, title=f"number {n}"), range(TASKS)))
     return path
