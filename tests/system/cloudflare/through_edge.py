@@ -24,32 +24,35 @@ RESET: Final = struct.pack("ii", 1, 0)
 # Tests that cannot pass behind an edge, grouped by reason.
 NOT_BEHIND_AN_EDGE: Final[dict[str, tuple[str, ...]]] = {
     "the test calls the service directly": (
-        "test_the_edge_secret_comes_first", "test_the_edge_comes_first", "test_it_stands_behind_the_edge",
-        "test_the_cookie_is_secure_off_loopback",
+        "test_the_edge_secret_is_checked_first", "test_metrics_require_the_edge_secret",
+        "test_the_document_requires_the_edge_secret", "test_cookies_are_secure_behind_an_edge_proxy",
     ),
     "Cloudflare handles malformed HTTP and parses headers itself": (
-        "test_what_is_no_request_is_answered_like_any_other", "test_the_log_has_what_was_no_request",
-        "test_what_is_no_request_waits_for_the_answers_before_it", "test_no_http_is_a_problem_too",
-        "test_headers_without_end_are_refused", "test_h13_a_length_that_lies_is_refused",
-        "test_h12_a_compressed_body_is_not_opened", "test_a_host_is_a_name", "test_two_keys_are_none",
+        "test_a_malformed_request_gets_a_problem_document", "test_malformed_requests_are_logged",
+        "test_a_malformed_pipelined_request_is_rejected_last", "test_non_http_input_gets_a_problem_document",
+        "test_endless_headers_are_rejected", "test_h13_an_invalid_content_length_is_rejected",
+        "test_h12_a_compressed_body_is_rejected_unread", "test_any_host_name_is_accepted",
+        "test_two_authorization_headers_are_rejected",
     ),
     "Cloudflare manages client connections, including shutdown, limits and headers": (
-        "test_it_stops_in_order", "test_a_request_on_its_way_is_answered_when_the_service_stops",
-        "test_sigterm_under_load_leaves_no_request_without_an_answer", "test_a_crowd_is_let_in_at_once",
-        "test_a_target_is_as_long_as_the_limit", "test_headers_are_as_long_and_as_many_as_the_limits",
-        "test_what_follows_a_body_is_no_header", "test_h13_a_chunked_body_ends_at_the_limit",
-        "test_h14_slow_clients_are_dropped_and_disturb_nobody",
+        "test_sigterm_shuts_down_gracefully", "test_an_in_flight_request_completes_during_shutdown",
+        "test_sigterm_under_load_drops_no_request", "test_simultaneous_connections_are_accepted_in_batches",
+        "test_the_target_length_limit_is_exact", "test_header_size_and_count_limits_are_exact",
+        "test_trailers_cannot_override_headers", "test_h13_a_chunked_body_ends_at_the_limit",
+        "test_h14_slow_clients_are_dropped_without_affecting_others",
     ),
     "only Cloudflare sees a client disconnect during a response, so the lease expires": (
-        "test_who_hung_up_at_the_last_moment_gives_back",
+        "test_a_disconnect_right_after_a_claim_releases_the_lease",
     ),
     "miniflare detects only connection resets, whereas Cloudflare detects every disconnect": (
-        "test_who_hangs_up_while_waiting_claims_nothing",
-        "test_who_hangs_up_is_missed_also_behind_another_request",
+        "test_a_disconnected_waiter_claims_nothing",
+        "test_a_disconnect_is_detected_behind_a_pipelined_request",
     ),
-    "the edge terminates TLS": ("test_a_client_that_trusts", "test_silent_clients_do_not_hold_up_the_end"),
-    "the edge supplies the client's address": ("test_wrong_keys_are_throttled_by_their_beginning",),
-    "any Host header is accepted behind an edge": ("test_h16_pages_of_elsewhere_stay_outside",),
+    "the edge terminates TLS": (
+        "test_a_client_must_trust_the_certificate_authority", "test_idle_connections_do_not_delay_shutdown",
+    ),
+    "the edge supplies the client's address": ("test_invalid_keys_are_throttled_by_prefix",),
+    "any Host header is accepted behind an edge": ("test_h16_foreign_origins_and_hosts_are_rejected",),
     "the test compares latencies, and the simulated edge adds its own": (
         "test_heartbeats_and_submits_do_not_wait_behind_claims",
     ),

@@ -23,7 +23,7 @@ from tessera.messages.json_rows import Partial, Since
 from tessera.testing import World
 from tessera.wake.event_bridge import Bridge, load_rules
 from tessera.wake.replay import replay
-from tests.wake.conftest import Room
+from tests.wake.conftest import WakeHarness
 
 HERE = Path(__file__).parent
 MINUTE_US = 60_000_000
@@ -161,63 +161,74 @@ def test_a_catalog_of_messages(released: Path) -> None:
 class InProcessClient:
     """An in-process client of the wake service."""
 
-    def __init__(self, room: Room) -> None:
-        self.call = room.call
+    def __init__(self, wake_harness: WakeHarness) -> None:
+        self.call = wake_harness.call
 
 
 @pytest.fixture
-def room(released: Path) -> Iterator[Room]:
+def wake_harness(released: Path) -> Iterator[WakeHarness]:
     """The current wake service on the released store, with its clock a minute after the last update."""
     (released / "wake").rename(released / "state")
     wakes = json.loads((released / "answers" / "wakes.json").read_text())["answer"]["messages"]
-    room = Room(released, World(now_us=max(message["updated_at"] for message in wakes) * 1_000 + MINUTE_US))
-    yield room
-    room.close()
+    wake_harness = WakeHarness(
+        released, World(now_us=max(message["updated_at"] for message in wakes) * 1_000 + MINUTE_US)
+    )
+    yield wake_harness
+    wake_harness.close()
 
 
-def test_a_wake_store(released: Path, room: Room) -> None:
+def test_a_wake_store(released: Path, wake_harness: WakeHarness) -> None:
     """Every wake is preserved and can still be delivered.
 
     A wake whose endpoint was detached goes to a new endpoint, as does a failed wake after a retry. The
     capture file, which itself contains replays, is replayed only once.
     """
     ((_, _, then),) = (entry for entry in recorded_commands(released, "wake") if entry[1][1] == "history")
-    now = room.call("history", order="asc")
+    now = wake_harness.call("history", order="asc")
     left = [message for message in now["messages"] if message["deferred_reason"] == "endpoint_detached"]
     assert [message["idempotency_key"] for message in left] == ["pending"]
     (recorded,) = (message for message in then["messages"] if message["idempotency_key"] == "pending")
     recorded["deferred_reason"] = "endpoint_detached"  # the first release did not record this reason
     assert matches(now["messages"], then["messages"])
 
-    room.file_endpoint("new", repos=["web"])
+    wake_harness.file_endpoint("new", repos=["web"])
     by_key = {message["idempotency_key"]: message["message_id"] for message in then["messages"]}
     cli = {"client_id": "cli", "sender_repo": "cli", "provenance": "cli"}
-    assert room.send("pending", "pending", target_repo="web", **cli)["rebound"]
-    room.call("retry", message_id=by_key["failed"])
-    assert room.send("injected", "injected", target_repo="web", **cli)["message_id"] == by_key["injected"]
-    room.step()
-    assert {room.message(by_key[key])["state"] for key in ("pending", "failed")} == {"awaiting_ack"}
+    assert wake_harness.send("pending", "pending", target_repo="web", **cli)["rebound"]
+    wake_harness.call("retry", message_id=by_key["failed"])
+    assert (
+        wake_harness.send("injected", "injected", target_repo="web", **cli)["message_id"]
+        == by_key["injected"]
+    )
+    wake_harness.step()
+    assert {wake_harness.message(by_key[key])["state"] for key in ("pending", "failed")} == {"awaiting_ack"}
     text = (released / "new.txt").read_text()
     assert [text.count(f"\n{body}\n") for body in ("pending", "failed", "injected")] == [1, 1, 0]
 
     lines = (released / "state" / "capture.jsonl").read_bytes().splitlines()
     assert len(lines) == len(then["messages"])
     # The wakes for `web` had no endpoint when the released version replayed them.
-    outcomes = [Counter(result.outcome for result in replay(InProcessClient(room), lines)) for _ in range(2)]
+    outcomes = [
+        Counter(result.outcome for result in replay(InProcessClient(wake_harness), lines)) for _ in range(2)
+    ]
     assert outcomes == [{"sent": 3, "deduplicated": len(lines) - 3}, {"deduplicated": len(lines)}]
 
 
-def test_a_bridge_resumes_from_its_cursor(released: Path, room: Room) -> None:
+def test_a_bridge_resumes_from_its_cursor(released: Path, wake_harness: WakeHarness) -> None:
     """The bridge resumes from the released version's cursor, so only newer events cause a wake."""
     with tessera.open(str(released / "tessera.db")) as store:
         store.enqueue(queue="builds", kind="compile", brief={}, task_id="meanwhile")
-        room.file_endpoint("new")
-        before = room.call("history")["high_water"]
+        wake_harness.file_endpoint("new")
+        before = wake_harness.call("history")["high_water"]
         bridge = Bridge(
-            InProcessClient(room), load_rules(released / "rules.toml"), store.events, str, released / "state"
+            InProcessClient(wake_harness),
+            load_rules(released / "rules.toml"),
+            store.events,
+            str,
+            released / "state",
         )
         bridge.begin(at_start=False)
         while bridge.step():
             pass
-    later = room.call("history", after=before, include_body=True)["messages"]
+    later = wake_harness.call("history", after=before, include_body=True)["messages"]
     assert [message["body"] for message in later] == ["Task meanwhile on queue builds: enqueued."]

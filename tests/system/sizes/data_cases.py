@@ -12,7 +12,7 @@ from tessera.core import limits
 from tessera.library import Tessera
 from tessera.lite.models import Claimed
 from tessera.testing import temporary_store
-from tests.lite.workspace_helpers import ROLE, Steps, furnish, next_of, put
+from tests.lite.workspace_helpers import ROLE, Steps, next_of, put, set_up_workspace
 from tests.system.sizes.queue_fixture import QUEUE_SETTINGS, QueueFixture, chunks, nonzero
 from tests.system.sizes.table import case
 
@@ -173,7 +173,7 @@ def names_in_a_grant(fixture: QueueFixture, size: int) -> None:
 
 def _workspace(fixture: QueueFixture) -> str:
     workspace = f"ws_{fixture.queue}"
-    furnish(fixture.store, workspace, fixture.queue)
+    set_up_workspace(fixture.store, workspace, fixture.queue)
     return workspace
 
 
