@@ -121,8 +121,8 @@ def test_concurrent_use_creates_one_key(harness: StoreHarness) -> None:
         start.wait(10)
         try:
             made.append(harness.store.issue_key(**PUBLIC, approval=token))
-        except TesseraError as refusal:
-            made.append(refusal.code)
+        except TesseraError as rejection:
+            made.append(rejection.code)
 
     threads = [Thread(target=issue) for _ in range(8)]
     for thread in threads:

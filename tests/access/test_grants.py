@@ -25,8 +25,8 @@ def verdict(rule: Callable[..., Any], *args: Any) -> type[TesseraError] | None:
     """Return the error that a check raises, or None."""
     try:
         rule(*args)
-    except TesseraError as refusal:
-        return type(refusal)
+    except TesseraError as rejection:
+        return type(rejection)
     return None
 
 

@@ -123,7 +123,7 @@ def test_duplicate_file_upload_is_swept(harness: StoreHarness) -> None:
 
 
 def test_blob_size_limit(harness: StoreHarness) -> None:
-    """16 MiB are a blob; one byte more is refused, and the store holds nothing of it after the next reap."""
+    """16 MiB are a blob; one byte more is rejected, and the store holds nothing of it after the next reap."""
     data = bytes(16 * MIB)
     harness.store.put_blob(data)
     refused(harness, "invalid_request", harness.store.put_blob, data + b"x")
@@ -188,8 +188,8 @@ def test_invalid_slices_are_rejected(harness: StoreHarness) -> None:
     """A slice past the end is `range_not_satisfiable`, and an inexpressible one is `invalid_request`."""
     name, empty = harness.store.put_blob(b"0123456789"), harness.store.put_blob(b"")
     for start, stop in ((10, None), (10, 11), (99, 1_000)):
-        refusal = refused(harness, "range_not_satisfiable", harness.store.get_blob, name, start, stop)
-        assert refusal.extra == {"size": 10}
+        rejection = refused(harness, "range_not_satisfiable", harness.store.get_blob, name, start, stop)
+        assert rejection.extra == {"size": 10}
     refused(harness, "range_not_satisfiable", harness.store.get_blob, empty, 0, 1)
     for start, stop in ((5, 5), (5, 4), (-3, -1), (-3, 2), (None, 0)):
         refused(harness, "invalid_request", harness.store.get_blob, name, start, stop)

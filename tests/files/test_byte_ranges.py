@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tessera.core.errors import RangeNotSatisfiable
 from tessera.files.byte_ranges import header_for, parse_range
 
-REFUSED = "refused"
+REJECTED = "rejected"
 
 
 def outcome(header: str | None, size: int) -> object:
@@ -19,9 +19,9 @@ def outcome(header: str | None, size: int) -> object:
     try:
         return parse_range(header, size)
     except RangeNotSatisfiable as error:
-        refusal = error
-    assert refusal.extra == {"size": size}
-    return REFUSED
+        rejection = error
+    assert rejection.extra == {"size": size}
+    return REJECTED
 
 
 @pytest.mark.parametrize(
@@ -32,14 +32,14 @@ def outcome(header: str | None, size: int) -> object:
         ("bytes=-1", (9, 1)), ("bytes=-10", (0, 10)), ("bytes=-11", (0, 10)), ("bytes=-" + "9" * 20, (0, 10)),
         ("BYTES=0-4", (0, 5)), ("Bytes=0-4", (0, 5)), ("bytes=00-04", (0, 5)),
         ("bytes=" + "0" * 9_999 + "-", (0, 10)),
-        ("bytes=10-", REFUSED), ("bytes=10-10", REFUSED), ("bytes=-0", REFUSED), ("bytes=-00", REFUSED),
-        ("bytes=" + "9" * 100_000 + "-", REFUSED), ("bytes=0-" + "9" * 100_000, (0, 10)),
+        ("bytes=10-", REJECTED), ("bytes=10-10", REJECTED), ("bytes=-0", REJECTED), ("bytes=-00", REJECTED),
+        ("bytes=" + "9" * 100_000 + "-", REJECTED), ("bytes=0-" + "9" * 100_000, (0, 10)),
         ("bytes=5-4", None), ("bytes=99-98", None), ("bytes=1" + "0" * 30 + "-1", None),
     ],
     ids=lambda value: repr(value)[:30],
 )  # fmt: skip
 def test_one_range_of_ten_bytes(header: str, first_and_length: object) -> None:
-    """`a-b`, `a-` and `-n` give first byte and length, cut at the end; none in range is refused; a range
+    """`a-b`, `a-` and `-n` give first byte and length, cut at the end; none in range is rejected; a range
     that ends before it begins is ignored.
     """
     assert outcome(header, 10) == first_and_length
@@ -64,7 +64,7 @@ def test_unsupported_headers_are_ignored(header: str | None) -> None:
 
 def test_ranges_of_empty_content() -> None:
     """For empty content, no start offset is valid and a suffix range selects everything."""
-    assert [outcome(header, 0) for header in ("bytes=0-", "bytes=0-0", "bytes=-0")] == [REFUSED] * 3
+    assert [outcome(header, 0) for header in ("bytes=0-", "bytes=0-0", "bytes=-0")] == [REJECTED] * 3
     assert outcome("bytes=-5", 0) is None
 
 
@@ -121,7 +121,7 @@ def test_header_matches_the_python_slice(data: bytes, start: int | None, stop: i
         assert (start or 0) < 0 if stop is None else (start or 0) < 0 or stop <= (start or 0)
         return
     part = outcome(header, len(data))
-    if part == REFUSED:
+    if part == REJECTED:
         assert data[start:stop] == b""
         return
     first, length = part if isinstance(part, tuple) else (0, len(data))
@@ -144,4 +144,4 @@ def _by_listing(header: str, size: int) -> object:
         selected = [n for n in everything if n >= size - int(last)]
         if size == 0 and int(last):
             return None
-    return (selected[0], len(selected)) if selected else REFUSED
+    return (selected[0], len(selected)) if selected else REJECTED

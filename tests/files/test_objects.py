@@ -83,14 +83,14 @@ def test_history_pages(harness: StoreHarness) -> None:
 def test_wrong_expected_version_conflicts(harness: StoreHarness) -> None:
     """A wrong expected version is a conflict that reports the current one, and nothing is staged."""
     put = harness.store.put_object
-    refusal = refused(harness, "version_conflict", put, "nouns", "k", bytes(3 * MIB), 1)
-    assert refusal.extra == {"current_version": None}
+    rejection = refused(harness, "version_conflict", put, "nouns", "k", bytes(3 * MIB), 1)
+    assert rejection.extra == {"current_version": None}
     put("nouns", "k", b"1")
     put("nouns", "k", b"2", 1)
     for expected in (None, 1, 3, 2**53 - 1):
         for data in (b"3", b"2", bytes(3 * MIB)):
-            refusal = refused(harness, "version_conflict", put, "nouns", "k", data, expected)
-            assert refusal.extra == {"current_version": 2}
+            rejection = refused(harness, "version_conflict", put, "nouns", "k", data, expected)
+            assert rejection.extra == {"current_version": 2}
         refused(
             harness, "version_conflict", harness.store.put_object, "nouns", "k", io.BytesIO(b"x"), expected
         )
@@ -129,7 +129,7 @@ def test_versions_share_their_blobs(harness: StoreHarness) -> None:
 
 
 def test_object_size_limit(harness: StoreHarness) -> None:
-    """16 MiB are an object, one byte more is refused and leaves no version."""
+    """16 MiB are an object, one byte more is rejected and leaves no version."""
     assert harness.store.put_object("nouns", "k", bytes(16 * MIB)).size == 16 * MIB
     refused(harness, "invalid_request", harness.store.put_object, "nouns", "k", bytes(16 * MIB + 1), 1)
     with pytest.raises(Exception, match="larger than"):
@@ -138,7 +138,7 @@ def test_object_size_limit(harness: StoreHarness) -> None:
 
 
 def test_damaged_version_is_never_returned(harness: StoreHarness) -> None:
-    """A damaged version is refused whole and in slices; its meta and its other versions stay readable."""
+    """A damaged version is rejected whole and in slices; its meta and its other versions stay readable."""
     harness.store.put_object("nouns", "k", b"first")
     meta = harness.store.put_object("nouns", "k", b"second", 1)
     harness.store._transport._engine._writer.connection.execute(

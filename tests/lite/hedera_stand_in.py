@@ -37,7 +37,7 @@ from tessera.lite.running_hash import GENESIS, entity, running_hash, timestamp
 
 ACCOUNT = "0.0.1002"
 NODES = ("0.0.3", "0.0.4")
-PRICE_TINYBARS = 1_000_000  # of a message
+PRICE_TINYBARS = 1_000_000  # per message
 FIRST_TOPIC = 5_001
 
 
@@ -51,7 +51,7 @@ class Topic:
     """A topic's submit key and messages."""
 
     submit_key: bytes
-    fee: int = 0  # of the topic's own, in tinybars, for each message
+    fee: int = 0  # the topic's custom fee per message, in tinybars
     rows: list[dict[str, Any]] = field(default_factory=list)
     running_hash: bytes = GENESIS
 
@@ -64,20 +64,18 @@ class Network:
     submit_key: PrivateKey = field(default_factory=PrivateKey.generate_ed25519)
     topics: dict[str, Topic] = field(default_factory=dict)
     receipts: dict[str, Any] = field(default_factory=dict)
-    faults: list[str] = field(default_factory=list)  # one of each next sending
+    faults: list[str] = field(default_factory=list)  # each submit consumes one fault
     submits: int = 0
-    mute: bool = False  # no receipts
-    unready: int = 0  # how often a receipt is asked for before it is there
-    busy: set[str] = field(default_factory=set)  # nodes that take nothing now
-    charged: int = 0  # fees of topics' own that were paid
-    shown: int = 1 << 60  # up to which number the mirror shows rows
-    hidden: set[int] = field(
-        default_factory=set
-    )  # rows that it does not show yet, though later ones are there
+    mute: bool = False  # withhold receipts
+    unready: int = 0  # the number of receipt polls that find nothing
+    busy: set[str] = field(default_factory=set)  # nodes that respond with BUSY
+    charged: int = 0  # custom topic fees paid so far
+    shown: int = 1 << 60  # the last sequence number that the mirror shows
+    hidden: set[int] = field(default_factory=set)  # rows that the mirror omits, although it shows later ones
     page_rows_max: int = 100
     mirror_status: int = 200
-    stuck: bool = False  # a mirror that gives its first rows whatever is asked
-    nodes: dict[str, str] = field(default_factory=dict)  # accounts by address
+    stuck: bool = False  # the mirror always returns its first page
+    nodes: dict[str, str] = field(default_factory=dict)  # node address -> account
     mirror_url: str = ""
     lock: Any = field(default_factory=threading.RLock)
     last_ns: int = 0

@@ -43,17 +43,17 @@ def done(act: Operation[Answer]) -> Answer:
         return end.value
 
 
-def settings(network: Network, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def settings(network: Network, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The environment of a store on the network."""
     for name, key in (("key", network.key), ("submit", network.submit_key)):
-        (folder / name).write_text(key.to_string_raw() + "\n")
+        (directory / name).write_text(key.to_string_raw() + "\n")
     nodes = ",".join(f"{account}={place}" for place, account in network.nodes.items())
     for name, value in {
         "LITE_LOG": "hedera",
         "HEDERA_NETWORK": nodes,
         "HEDERA_ACCOUNT": ACCOUNT,
-        "HEDERA_KEY_FILE": str(folder / "key"),
-        "HEDERA_SUBMIT_KEY_FILE": str(folder / "submit"),
+        "HEDERA_KEY_FILE": str(directory / "key"),
+        "HEDERA_SUBMIT_KEY_FILE": str(directory / "submit"),
         "LITE_MIRROR": network.mirror_url,
     }.items():
         monkeypatch.setenv(f"TESSERA_{name}", value)
@@ -61,12 +61,12 @@ def settings(network: Network, folder: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 @contextmanager
 def store_on(
-    network: Network, folder: Path, world: World, monkeypatch: pytest.MonkeyPatch
+    network: Network, directory: Path, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Tessera]:
     """A store with a role whose topic is on the network; at the end its counts must agree."""
-    settings(network, folder, monkeypatch)
-    monkeypatch.setattr("tessera.lite.claim_next.CLAIM_POLLS_MAX", 5)  # looks at a mirror that is behind
-    with tessera.open(str(folder / "store.db"), runtime=world.runtime()) as store:
+    settings(network, directory, monkeypatch)
+    monkeypatch.setattr("tessera.lite.claim_next.CLAIM_POLLS_MAX", 5)  # polls of a lagging mirror
+    with tessera.open(str(directory / "store.db"), runtime=world.runtime()) as store:
         set_up_workspace(store, topic_id=store.make_topic())
         yield store
         assert store.counts(recount=True).agree

@@ -47,9 +47,9 @@ def test_created_topic_requires_the_submit_key(network: Network, log: HederaLog)
     stranger = log_of(network, World(), submit_key=None)
 
     assert done(log.append(topic, b"x")).sequence_number == 1
-    with pytest.raises(Unavailable, match="INVALID_SIGNATURE") as refused:
+    with pytest.raises(Unavailable, match="INVALID_SIGNATURE") as raised:
         done(stranger.append(topic, b"y"))
-    assert refused.value.definite
+    assert raised.value.definite
     assert len(network.rows(topic)) == 1
     stranger.close()
 
@@ -109,8 +109,8 @@ def test_settings(tmp_path: Any) -> None:
             parse_network(wrong)
     with pytest.raises(InvalidRequest, match="none: the private key cannot be read"):
         read_key(str(tmp_path / "none"))
-    with pytest.raises(InvalidRequest) as refused:
+    with pytest.raises(InvalidRequest) as raised:
         Nodes("testnet", ACCOUNT, key="no key at all")
-    assert "at all" not in refused.value.detail
+    assert "at all" not in raised.value.detail
     with pytest.raises(InvalidRequest):
         Mirror("mirror.example")

@@ -55,11 +55,11 @@ def test_outcome_is_uncertain_without_receipt_or_mirror(network: Network, log: H
     """Without a receipt or mirror, an accepted message is neither sent again nor reported as lost."""
     topic = network.add_topic()
     network.mute, network.shown = True, 0
-    with pytest.raises(Unavailable) as refused:
+    with pytest.raises(Unavailable) as raised:
         done(log.append(topic, message()))
     network.shown = 1
 
-    assert not refused.value.definite
+    assert not raised.value.definite
     assert network.submits == 1
     assert [row.message for row in done(log.read(topic))] == [message()]
 
@@ -69,12 +69,12 @@ def test_lagging_mirror_delays_confirmation(network: Network, log: HederaLog) ->
     topic = network.add_topic()
     network.shown = 0
     proof = done(log.append(topic, message()))
-    with pytest.raises(Unavailable) as refused:
+    with pytest.raises(Unavailable) as raised:
         done(rows_through(log, topic, 0, 1))
     network.shown = 1
 
     assert (proof.sequence_number, proof.consensus_timestamp) == (1, None)
-    assert not refused.value.definite
+    assert not raised.value.definite
     assert len(done(rows_through(log, topic, 0, 1))) == 1
 
 
@@ -98,10 +98,10 @@ def test_precheck_failure_is_definite(network: Network, log: HederaLog, fault: s
     """A precheck failure is a definite error that includes the network's status."""
     topic = network.add_topic()
     network.faults[:] = [fault]
-    with pytest.raises(Unavailable, match=status) as refused:
+    with pytest.raises(Unavailable, match=status) as raised:
         done(log.append(topic, message()))
 
-    assert refused.value.definite
+    assert raised.value.definite
     assert network.rows(topic) == []
 
 
@@ -118,20 +118,20 @@ def test_fee_is_capped(network: Network, world: World) -> None:
     """The fee limit is signed into the message, and a limit that is too low is rejected."""
     topic = network.add_topic()
     stingy = log_of(network, world, fee_hbar_max=0.001)
-    with pytest.raises(Unavailable, match="INSUFFICIENT_TX_FEE") as refused:
+    with pytest.raises(Unavailable, match="INSUFFICIENT_TX_FEE") as raised:
         done(stingy.append(topic, message()))
 
-    assert refused.value.definite
+    assert raised.value.definite
     assert network.rows(topic) == []
     stingy.close()
 
 
 def test_an_unknown_topic(network: Network, log: HederaLog) -> None:
     """Appending to an unknown topic is a definite error, and reading it returns no rows."""
-    with pytest.raises(Unavailable, match="INVALID_TOPIC_ID") as refused:
+    with pytest.raises(Unavailable, match="INVALID_TOPIC_ID") as raised:
         done(log.append("0.0.9", message()))
 
-    assert refused.value.definite
+    assert raised.value.definite
     assert done(log.read("0.0.9")) == []
 
 
@@ -166,11 +166,11 @@ def test_mismatched_mirror_message_fails_the_append(network: Network, log: Heder
         return ours(topic_id, b"another", *more)
 
     network.put = theirs
-    with pytest.raises(Unavailable, match="a different message") as refused:
+    with pytest.raises(Unavailable, match="a different message") as raised:
         done(log.append(topic, message()))
     network.put = ours
 
-    assert not refused.value.definite
+    assert not raised.value.definite
 
 
 def test_repeating_mirror_page_is_an_error(network: Network, log: HederaLog) -> None:
@@ -187,10 +187,10 @@ def test_custom_topic_fees_are_capped(network: Network, log: HederaLog) -> None:
     """Custom fees are capped, so that a topic's owner cannot charge the account arbitrary amounts."""
     topic = network.add_topic()
     network.topics[topic].fee = 1
-    with pytest.raises(Unavailable, match="MAX_CUSTOM_FEE_LIMIT_EXCEEDED") as refused:
+    with pytest.raises(Unavailable, match="MAX_CUSTOM_FEE_LIMIT_EXCEEDED") as raised:
         done(log.append(topic, message()))
 
-    assert refused.value.definite
+    assert raised.value.definite
     assert (network.charged, network.rows(topic)) == (0, [])
 
 
@@ -264,9 +264,9 @@ def test_slow_node_discovery_does_not_block_calls(
     monkeypatch.setattr("tessera.lite.hedera_network.ATTEMPT_SECONDS", 0.05)
     monkeypatch.setattr(nodes, "_open", lambda: known.wait(30) and opens())
     topic = network.add_topic()
-    with pytest.raises(Unavailable, match="still being looked up") as refused:
+    with pytest.raises(Unavailable, match="still being looked up") as raised:
         nodes.sign(topic, message())
-    assert refused.value.definite
+    assert raised.value.definite
 
     known.set()
     monkeypatch.setattr("tessera.lite.hedera_network.ATTEMPT_SECONDS", 10.0)

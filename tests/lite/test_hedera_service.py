@@ -17,7 +17,7 @@ from tests.lite.hedera_stand_in import Network
 from tests.lite.on_network import settings
 from tests.lite.workspace_helpers import ROLE, put, set_up_workspace
 
-PATIENCE = 200  # looks at a claim whose proof is to be verified
+POLLS_MAX = 200  # how often to poll a claim until its proof is verified
 
 
 Served = tuple[Tessera, list[str]]
@@ -64,7 +64,7 @@ def test_two_services_on_one_topic(served: Served, network: Network) -> None:
         for number, agent in enumerate(["agt_ann", "agt_bob", "agt_ann", "agt_bob"])
     ]
     states: list[str] = []
-    for _ in range(PATIENCE):
+    for _ in range(POLLS_MAX):
         states = [claim.proof.status for claim in clients[0].claims().claims if claim.proof]
         if states == ["verified"] * 4:
             break

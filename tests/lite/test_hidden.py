@@ -27,8 +27,8 @@ from tests.lite.workspace_helpers import (
 )
 
 Call = Callable[[Tessera, str, str], Any]
-# Every verb that names a queue or a task, asked as whoever knows nothing of it would.
-ASKS: dict[str, Call] = {
+# Every operation that names a queue or a task, called without any other knowledge of it.
+CALLS: dict[str, Call] = {
     "enqueue": lambda key, queue, task: key.enqueue(queue=queue, kind="lite", brief={}),
     "enqueue_batch": lambda key, queue, task: key.enqueue_batch(
         [{"queue": queue, "kind": "lite", "brief": {}}]
@@ -71,8 +71,8 @@ def response_text(call: Call, key: Tessera, queue: str, task: str) -> str:
     """Return a key's response or error, with the names from its own request removed."""
     try:
         answer: Any = call(key, queue, task)
-    except TesseraError as refusal:
-        answer = refusal.problem()
+    except TesseraError as rejection:
+        answer = rejection.problem()
     if isinstance(answer, list):
         answer = [item.problem() if isinstance(item, TesseraError) else item for item in answer]
     return repr(answer).replace(queue, "QUEUE").replace(task, "TASK")
@@ -90,13 +90,13 @@ def populated(store: Tessera) -> Tessera:
     return store
 
 
-@pytest.mark.parametrize("call", ASKS)
+@pytest.mark.parametrize("call", CALLS)
 def test_other_workspaces_appear_not_to_exist(populated: Tessera, call: str) -> None:
     """To other keys, a workspace's queue and task look exactly like ones that do not exist."""
     plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
     for key in (plain, agents_key(populated, "ws_b")):
-        theirs = response_text(ASKS[call], key, "drafts", "task_of_ws_a")
-        assert theirs == response_text(ASKS[call], key, "no-such", "task_that_is_not")
+        theirs = response_text(CALLS[call], key, "drafts", "task_of_ws_a")
+        assert theirs == response_text(CALLS[call], key, "no-such", "task_that_is_not")
         assert "not_found" in theirs or "unauthorized_scope" in theirs
 
 
@@ -106,7 +106,7 @@ def test_workspace_queue_accepts_only_lite_operations(populated: Tessera, call: 
     admin = populated.as_key(populated.issue_key(scopes=["admin"]).key)
     populated.define_queue("plain")
     for key in (populated, admin):
-        assert "'forbidden'" in response_text(ASKS[call], key, "drafts", "task_of_ws_a")
+        assert "'forbidden'" in response_text(CALLS[call], key, "drafts", "task_of_ws_a")
 
 
 def test_lists_and_counts_are_scoped_to_the_workspace(populated: Tessera) -> None:
@@ -175,9 +175,9 @@ def test_children_stay_in_the_workspace(populated: Tessera) -> None:
         {"brief": {**part, "more": 1}},
         {"brief": {"title": 1, "brief": "B"}},
     ):
-        with pytest.raises(TesseraError) as refusal:
+        with pytest.raises(TesseraError) as raised:
             populated.split(task_id, lease.fencing_token, [child])
-        assert refusal.value.code == "invalid_request"
+        assert raised.value.code == "invalid_request"
     ids = populated.split(task_id, lease.fencing_token, [{"brief": part}, {"brief": part, "queue": "more"}])
     assert won(populated).task_id == ids[0]
     assert won(populated, "more").task_id == ids[1]

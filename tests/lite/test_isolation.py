@@ -12,7 +12,7 @@ from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.library import Tessera
 from tests.lite.workspace_helpers import SECRETS, agents_key, fresh, put, set_up_workspace, won
 
-WORDS = "polish seventeen brass lanterns"  # what the work is, in either form
+WORDS = "polish seventeen brass lanterns"  # the content of both the ordinary and the workspace task
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def test_search_hides_workspace_tasks(populated: Tessera) -> None:
         assert [key.search_nouns(word) for word in ("ws_a", "agt_ann", "role_writer")] == [[], [], []]
 
 
-LOOKS: dict[str, Callable[[Tessera, str, str], Any]] = {
+QUERIES: dict[str, Callable[[Tessera, str, str], Any]] = {
     "workspace": lambda key, workspace, topic: key.workspace(workspace),
     "claims": lambda key, workspace, topic: key.claims(workspace),
     "claims_of_topic": lambda key, workspace, topic: key.claims(topic_id=topic),
@@ -52,7 +52,7 @@ LOOKS: dict[str, Callable[[Tessera, str, str], Any]] = {
 }
 
 
-@pytest.mark.parametrize("query", LOOKS)
+@pytest.mark.parametrize("query", QUERIES)
 def test_foreign_data_looks_like_missing_data(populated: Tessera, query: str) -> None:
     """Requests for another workspace's data get exactly the same errors as requests for missing data."""
     set_up_workspace(populated, "ws_b", "letters")
@@ -61,9 +61,9 @@ def test_foreign_data_looks_like_missing_data(populated: Tessera, query: str) ->
         errors = []
         for workspace, name in (("ws_a", topic), ("ws_none", "0.0.77")):
             try:
-                answer: Any = LOOKS[query](key, workspace, name)
-            except TesseraError as refusal:
-                answer = refusal.problem()
+                answer: Any = QUERIES[query](key, workspace, name)
+            except TesseraError as rejection:
+                answer = rejection.problem()
             errors.append(repr(answer).replace(workspace, "WORKSPACE"))
         assert errors[0] == errors[1]
         assert "'code'" in errors[0] or "claims=[]" in errors[0]

@@ -86,9 +86,9 @@ def test_pages(engine: DirectEngine) -> None:
     assert done(engine, LOG.read("0.0.1")) == []
     assert [row.message for row in done(engine, rows_through(LOG, TOPIC, 2, 5))] == [b"2", b"3", b"4"]
     assert done(engine, rows_through(LOG, TOPIC, 7, 7)) == []
-    with pytest.raises(Unavailable) as refused:
+    with pytest.raises(Unavailable) as raised:
         done(engine, rows_through(LOG, TOPIC, 2, 8))
-    assert not refused.value.definite
+    assert not raised.value.definite
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 1_025])
@@ -148,9 +148,7 @@ async def no_body() -> bytes:
     [("append_message.read", 1), ("append_message.written", 1), ("commit.before", 1), ("commit.written", 2)],
 )
 def test_append_is_atomic_across_a_crash(tmp_path: Path, point: str, left: int) -> None:
-    """A process that dies while it appends leaves the message whole or not at all; the next goes on from
-    there.
-    """
+    """A crash during an append stores the whole message or none of it, and the next append continues."""
     path = str(tmp_path / "store.db")
     die_at(f"{point}:2", [sys.executable, APPENDS, path])
     engine = DirectEngine(path, World().runtime())

@@ -63,9 +63,9 @@ def test_no_field_accepts_free_text(field: str, form: str) -> None:
     text = form.format("the quarterly numbers of Acme")
     assert decode(with_fields(**{field: text})) is None
     if field in MADE:
-        with pytest.raises(InvalidRequest) as refused:
+        with pytest.raises(InvalidRequest) as raised:
             encode(msgspec.structs.replace(claim(), **{field: text}))
-        assert "Acme" not in refused.value.detail
+        assert "Acme" not in raised.value.detail
 
 
 @pytest.mark.parametrize("field", TEXTS)
@@ -156,7 +156,7 @@ def test_no_id_is_in_the_message(ids: dict[str, str]) -> None:
     made, without = message(**ids), message()
     for text in ids.values():
         for form in (text.encode(), json.dumps(text)[1:-1].encode()):
-            assert form in without or form not in made  # but for the names of fields
+            assert form in without or form not in made  # unless it is part of a field name
 
 
 @given(st.text(max_size=40), st.text(max_size=40))
@@ -176,7 +176,7 @@ def test_workspaces_are_unlinkable(first: str, other: str) -> None:
 
 
 def test_short_secret_is_rejected() -> None:
-    """A secret that could be guessed is refused."""
+    """A secret that could be guessed is rejected."""
     with pytest.raises(ValueError, match="16 bytes"):
         Commitments(b"short")
 

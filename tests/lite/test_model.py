@@ -46,7 +46,7 @@ class Claims(RuleBasedStateMachine):
         self.store = self._opened.__enter__()
         set_up_workspace(self.store, "ws_a", "drafts", "agt_ann", "agt_bob", "agt_cem")
         self.calls: list[Steps] = []
-        self.leases: dict[tuple[str, int], str] = {}  # (task, token) -> the claim that was told of it
+        self.leases: dict[tuple[str, int], str] = {}  # (task, token) -> the claim that received the lease
 
     @rule(priority=st.integers(-2, 2))
     def more_work(self, priority: int) -> None:
@@ -106,8 +106,8 @@ class Claims(RuleBasedStateMachine):
                 self.store.release(task_id, token)
             else:
                 self.store.cancel(task_id, "why")
-        except TesseraError as refusal:
-            assert refusal.code in {"stale_lease", "invalid_state"}  # noqa: PT017 - it may have ended before
+        except TesseraError as rejection:
+            assert rejection.code in {"stale_lease", "invalid_state"}  # noqa: PT017 - it may have ended before
 
     @invariant()
     def one_lease_each(self) -> None:

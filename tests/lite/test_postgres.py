@@ -12,7 +12,7 @@ TASKS, NODES, AGENTS = 24, 2, 3
 
 
 def test_postgres_matches_sqlite(dsn: str) -> None:
-    """A claim is won, repeated, refused and hidden on PostgreSQL as on SQLite."""
+    """A claim is won, repeated, rejected and hidden on PostgreSQL as on SQLite."""
     with tessera.open(dsn) as store:
         set_up_workspace(store)
         set_up_workspace(store, "ws_b", "letters")

@@ -30,7 +30,7 @@ def _drawn(seed: bytes, base: str) -> str:
 
 SEED = st.binary(min_size=4, max_size=8)
 WORD = SEED.map(lambda seed: _drawn(seed, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"))
-NAME = SEED.map(lambda seed: _drawn(seed, "ghijklmnopqrstuvwxyz"))  # of a queue or a capability
+NAME = SEED.map(lambda seed: _drawn(seed, "ghijklmnopqrstuvwxyz"))  # a queue or capability name
 TEXT = st.tuples(SEED, st.text(max_size=40)).map(
     lambda pair: _drawn(pair[0], 'ab cd"ef\\gh\u00fc\u4e2dklmnopq') + pair[1]
 )

@@ -32,7 +32,7 @@ from tests.lite.workspace_helpers import (
     won,
 )
 
-LATER = 61  # seconds after which a claim is taken for abandoned
+LATER = 61  # seconds after which a claim counts as abandoned
 
 
 def recovered(store: Tessera) -> tuple[int, int, int]:

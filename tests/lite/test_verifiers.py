@@ -36,7 +36,7 @@ def other(**fields: Any) -> bytes:
     return msgspec.json.encode({**FIELDS, **fields})
 
 
-# What stands in topics: claims, and what looks like claims.
+# Sample topic contents: valid claims and lookalikes.
 MESSAGES = [
     b"{}", b"null", b"\xff\xfe", b"\xef\xbb\xbf" + RIGHT, RIGHT + b" ", RIGHT.replace(b'":1,', b'":1.0,'),
     RIGHT.replace(b"{", b'{"type":"lite_claim_v1",'), other(task="Acme"), other(fencing_token=0),

@@ -36,7 +36,7 @@ def populated(store: Tessera, world: World) -> Tessera:
     won(store)  # the task that agt_bob has reserved too
     assert slow.finish().status == "no_tasks"
     won(store, "letters")
-    world.pass_seconds(4_000)  # all leases lapse
+    world.pass_seconds(4_000)  # all leases expire
     store.reap()
     won(store)
     return store

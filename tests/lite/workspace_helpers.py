@@ -123,9 +123,9 @@ class Steps:
         self.taken.append(getattr(getattr(step, "verb", None), "__name__", type(step).__name__))
         try:
             came = self._outcome(step)
-        except Exception as error:  # what a step is refused with is the act's to see
-            refusal = error
-            self._advance(lambda: self._act.throw(refusal))
+        except Exception as error:  # the operation handles a failed step's error
+            failure = error
+            self._advance(lambda: self._act.throw(failure))
         else:
             self._advance(lambda: self._act.send(came))
 

@@ -185,7 +185,7 @@ def test_a_brief_is_not_shown(harness: StoreHarness) -> None:
 
 
 def test_matching_needs_the_store_scope(harness: StoreHarness) -> None:
-    """A key without the store scope is refused, admin or not; one with it recalls."""
+    """A key without the store scope is rejected, admin or not; a key with it succeeds."""
     learn(harness, "r", "words")
     for key in (harness.key(scopes=["admin"]), harness.key()):
         refused(harness, "forbidden", key.match_reflex, "words")

@@ -89,7 +89,7 @@ def test_the_latest_version_is_found(harness: StoreHarness) -> None:
 
 
 def test_batch_is_indexed_atomically(harness: StoreHarness) -> None:
-    """Of several versions in one batch the last counts; a batch that is refused leaves nothing to find."""
+    """Of several versions in one batch the last counts; a batch that is rejected leaves nothing to find."""
     harness.store.put_records(
         [
             {"store": "s", "key": "a", "value": "first"},
@@ -230,7 +230,7 @@ def test_damage_on_disk(harness: StoreHarness) -> None:
 
 
 def test_search_needs_the_store_scope(harness: StoreHarness) -> None:
-    """A key without the store scope is refused, admin or not; one with it finds what it may read."""
+    """A key without the store scope is rejected, admin or not; one with it finds what it may read."""
     harness.store.put_record("s", "k", "word")
     for key in (harness.key(scopes=["admin"]), harness.key()):
         refused(harness, "forbidden", key.search_nouns, "word")

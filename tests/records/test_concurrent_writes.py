@@ -48,8 +48,8 @@ def test_later_write_in_a_batch_sees_earlier_ones(harness: StoreHarness) -> None
     assert [record.version for record in written] == [1, 2, 3]
     assert [version.value for version in harness.store.record_history("s", "k").versions] == [1, 2, 3]
     twice = [write("s", "l", 1), write("s", "l", 2)]
-    refusal = refused(harness, "version_conflict", harness.store.put_records, twice)
-    assert (refusal.extra, refusal.detail[:9]) == ({"current_version": 1}, "writes[1]")
+    rejection = refused(harness, "version_conflict", harness.store.put_records, twice)
+    assert (rejection.extra, rejection.detail[:9]) == ({"current_version": 1}, "writes[1]")
 
 
 @pytest.mark.parametrize("place", [0, 1, 49, 99])
@@ -58,9 +58,9 @@ def test_one_conflict_fails_the_whole_batch(harness: StoreHarness, place: int) -
     harness.store.put_record("s", "taken", 0)
     writes = [write("s", f"k{n}", n) for n in range(100)]
     writes[place] = write("s", "taken", 1)
-    refusal = refused(harness, "version_conflict", harness.store.put_records, writes)
-    assert refusal.extra == {"current_version": 1}
-    assert refusal.detail.startswith(f"writes[{place}]: ")
+    rejection = refused(harness, "version_conflict", harness.store.put_records, writes)
+    assert rejection.extra == {"current_version": 1}
+    assert rejection.detail.startswith(f"writes[{place}]: ")
 
 
 def test_invalid_batches_are_rejected(harness: StoreHarness) -> None:
@@ -141,8 +141,8 @@ def test_racing_threads_lose_no_write(harness: StoreHarness) -> None:
     def work() -> None:
         try:
             firsts.append(store.put_record("s", "first", 1).version)
-        except TesseraError as refusal:
-            firsts.append(refusal.extra)
+        except TesseraError as rejection:
+            firsts.append(rejection.extra)
         made.extend(increments(store, 10))
 
     crew = [threading.Thread(target=work) for _ in range(12)]

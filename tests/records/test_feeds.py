@@ -63,7 +63,7 @@ def test_cursor_follows_a_feed_without_gaps(harness: StoreHarness) -> None:
 
 
 def test_unpublished_feed_is_empty(harness: StoreHarness) -> None:
-    """A feed that nobody has published to is empty."""
+    """A feed is empty until its first publish."""
     assert harness.store.poll_feed("f", 7) == FeedPage("f", [], next=7)
     assert harness.store.feeds() == []
 

@@ -91,18 +91,18 @@ def test_pages_of_large_values_are_bounded(harness: StoreHarness) -> None:
 def test_wrong_expected_version_conflicts(harness: StoreHarness) -> None:
     """A wrong expected version is a conflict that reports the current one."""
     put = harness.store.put_record
-    refusal = refused(harness, "version_conflict", harness.store.put_record, "s", "k", 1, 1)
-    assert refusal.extra == {"current_version": None}
+    rejection = refused(harness, "version_conflict", harness.store.put_record, "s", "k", 1, 1)
+    assert rejection.extra == {"current_version": None}
     put("s", "k", 1)
     put("s", "k", 2, 1)
     for expected in (None, 1, 3, 2**53 - 1):
-        refusal = refused(harness, "version_conflict", harness.store.put_record, "s", "k", 3, expected)
-        assert refusal.extra == {"current_version": 2}
+        rejection = refused(harness, "version_conflict", harness.store.put_record, "s", "k", 3, expected)
+        assert rejection.extra == {"current_version": 2}
     assert put("s", "k", 3, 2).version == 3
 
 
 def test_value_size_limit(harness: StoreHarness) -> None:
-    """A value of 1 MiB is kept, one byte more is refused."""
+    """A value of 1 MiB is kept, one byte more is rejected."""
     assert harness.store.put_record("s", "k", "x" * (MIB - 2)).version == 1
     refused(harness, "invalid_request", harness.store.put_record, "s", "k", "x" * (MIB - 1), 1)
 

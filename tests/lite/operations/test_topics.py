@@ -11,7 +11,7 @@ VERBS = ("topic_messages", "workspace_secret")
 
 
 def test_rows_of_a_topic(harness: StoreHarness) -> None:
-    """A role's rows come in pages, in order; a role that nobody has claimed in has none."""
+    """A role's rows come in pages, in order; a role without claims has none."""
     store = harness.store
     set_up_workspace(store)
     assert store.topic_messages(ROLE).messages == []
