@@ -108,7 +108,7 @@ def test_swept_upload_cannot_continue(harness: StoreHarness, ended: bool) -> Non
 
 
 def test_partly_swept_upload_cannot_be_published(harness: StoreHarness) -> None:
-    """Once a sweep has deleted some chunks of an upload, its put is rejected though others are still there."""
+    """An upload cannot be published once a sweep has deleted any of its chunks."""
     put = unpublished_upload(harness, 8)
     harness.world.pass_seconds(UPLOAD_SECONDS)
     harness.store._transport._engine.submit(lambda tx, runtime: sweep(tx, runtime)).result()

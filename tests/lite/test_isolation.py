@@ -69,7 +69,7 @@ def test_foreign_data_looks_like_missing_data(populated: Tessera, query: str) ->
         assert "'code'" in errors[0] or "claims=[]" in errors[0]
 
 
-ASKS: dict[str, Callable[[Tessera], Any]] = {
+CALLS: dict[str, Callable[[Tessera], Any]] = {
     "feeds": lambda key: key.feeds(),
     "poll_feed": lambda key: key.poll_feed("news"),
     "publish_feed": lambda key: key.publish_feed("news", 1),
@@ -83,11 +83,11 @@ ASKS: dict[str, Callable[[Tessera], Any]] = {
 }
 
 
-@pytest.mark.parametrize("ask", ASKS)
-def test_workspace_key_cannot_use_shared_storage(populated: Tessera, ask: str) -> None:
+@pytest.mark.parametrize("call", CALLS)
+def test_workspace_key_cannot_use_shared_storage(populated: Tessera, call: str) -> None:
     """A workspace's key cannot use shared storage or read the event log."""
     with pytest.raises((Forbidden, ScopeDenied)):
-        ASKS[ask](agents_key(populated))
+        CALLS[call](agents_key(populated))
 
 
 def test_workspace_events_are_for_admins(populated: Tessera) -> None:
