@@ -29,7 +29,7 @@ def trees() -> dict[str, ast.Module]:
 
 
 @cache
-def tested_errors() -> set[tuple[str, str]]:
+def triggered_errors() -> set[tuple[str, str]]:
     """Return each (operation, code) pair that a test triggers with `refused(harness, "code",
     store.method)`.
     """
@@ -57,11 +57,11 @@ def test_every_operation_has_one_test_file() -> None:
 def test_every_error_of_every_operation_is_triggered() -> None:
     """The tests trigger exactly the codes that `REFUSALS` lists for each operation."""
     for operation in SURFACE:
-        triggered = {code for name, code in tested_errors() if name == operation}
+        triggered = {code for name, code in triggered_errors() if name == operation}
         assert triggered - EVERY_VERB == REFUSALS[operation], operation
 
 
 def test_every_code_is_reached_or_belongs_elsewhere() -> None:
     """Every registered error code is either triggered by these tests or listed in `ELSEWHERE`."""
-    assert {code for _, code in tested_errors()} == EVERY_VERB | set().union(*REFUSALS.values())
-    assert REGISTRY.keys() - ELSEWHERE == {code for _, code in tested_errors()}
+    assert {code for _, code in triggered_errors()} == EVERY_VERB | set().union(*REFUSALS.values())
+    assert REGISTRY.keys() - ELSEWHERE == {code for _, code in triggered_errors()}

@@ -157,7 +157,9 @@ def schedules_overlap_together(fixture: QueueFixture, size: int) -> None:
         assert fixture.store.claim(fixture.queue, "worker", kinds=["none"]) is None
     assert fixture.counts() == nonzero(ready=size + len(allow), waiting=len(wait), cancelled=len(cancel))
     cancelled = fixture.store.tasks(fixture.queue, "cancelled").tasks
-    assert [task.cancel_reason.partition(":")[0] for task in cancelled] == cancel
+    assert [task.cancel_reason.partition(":")[0] for task in cancelled] == [
+        f"replaced by {name}" for name in cancel
+    ]
     _pause_schedules(fixture, names)
 
 

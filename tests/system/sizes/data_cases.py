@@ -123,7 +123,7 @@ def _deliver_alerts(
     while True:
         found = engine.read(detect, rules, known, False)
         is_caught_up, known = found.place == known.place, found.known
-        if found.changes or found.over:
+        if found.changes or found.closed:
             assert engine.submit(stored_alerts.save_poll, "node", found).result()
         elif due := found.due.get("desk"):
             sent = engine.submit(stored_alerts.begin_delivery, "node", "desk", due, found.messages).result()
@@ -142,7 +142,7 @@ def questions_time_out_together(fixture: QueueFixture, size: int) -> None:
     )
     assert len(fixture.store.questions(queue=fixture.queue, limit=limits.PAGE_MAX).questions) == size
     opened, known = _deliver_alerts(fixture, "question", DetectorState())
-    assert [message.is_end for message in opened] == [False] * size
+    assert [message.is_closing for message in opened] == [False] * size
     fixture.world.pass_seconds(1)
     fixture.store.reap()
     assert fixture.counts() == nonzero(ready=size)

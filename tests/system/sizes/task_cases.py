@@ -170,7 +170,7 @@ def cancel_a_family(fixture: QueueFixture, size: int) -> None:
         fixture.store.split(lease.task_id, lease.fencing_token, [{"brief": {}}] * count)
     if size == limits.DESCENDANTS_UNFINISHED_MAX:
         lease = fixture.store.claim(fixture.queue, "worker")
-        with pytest.raises(InvalidRequest, match="more than 10,000 unfinished descendants"):
+        with pytest.raises(InvalidRequest, match="at most 10,000 unfinished descendants"):
             fixture.store.split(lease.task_id, lease.fencing_token, [{"brief": {}}])
     fixture.store.cancel(root, "not needed")
     assert fixture.counts() == {"cancelled": size + 1}
