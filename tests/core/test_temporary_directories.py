@@ -14,9 +14,9 @@ from tessera.testing_postgres import Server
 
 HOLD = """
 import sys
-from tessera.core.temporary_directories import Scratch
+from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.testing_postgres import Server
-made = Scratch("mine-"), Server()
+made = TemporaryDirectory("mine-"), Server()
 (made[0].path / "file").write_text("x")
 print("made", flush=True)
 sys.stdin.read()
