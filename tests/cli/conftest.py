@@ -23,7 +23,7 @@ from tessera.core.errors import Unavailable
 from tessera.library import Door, Tessera
 from tests.service.running import serving
 
-PATIENCE_SECONDS = 20  # how long a test waits for output from a subprocess
+TIMEOUT_SECONDS = 20  # how long a test waits for output from a subprocess
 
 
 class Cli:
@@ -89,7 +89,7 @@ class Pipe:
         os.close(self._end)
 
     def _byte(self) -> bytes:
-        ready, _, _ = select.select([self._end], [], [], PATIENCE_SECONDS)
+        ready, _, _ = select.select([self._end], [], [], TIMEOUT_SECONDS)
         assert ready, "nothing came through the pipe"
         return os.read(self._end, 1)
 
@@ -97,17 +97,17 @@ class Pipe:
 class Outage:
     """A backend that fails the next `times` calls, optionally after performing them."""
 
-    def __init__(self, door: Door) -> None:
-        self._transport = door
+    def __init__(self, transport: Door) -> None:
+        self._transport = transport
         self.times = 0
         self.only: str | None = None  # the operation that fails, or None for all
-        self.answers_get_lost = False
+        self.lose_responses = False
 
     def call(self, verb: str, ask: bytes, body: Any = b"") -> Any:
         if self.times == 0 or self.only not in (None, verb):
             return self._transport.call(verb, ask, body)
         self.times -= 1
-        if self.answers_get_lost:
+        if self.lose_responses:
             self._transport.call(verb, ask, body)
         raise Unavailable
 
@@ -119,7 +119,7 @@ class Outage:
 
 
 @pytest.fixture(autouse=True)
-def _own_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def _isolated_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Isolate each test from the user's `TESSERA_*` variables and working directory."""
     for name in [name for name in os.environ if name.startswith("TESSERA_")]:
         monkeypatch.delenv(name)

@@ -32,7 +32,7 @@ def lines(*events: object) -> list[bytes]:
     return [json.dumps(event).encode() + b"\n" for event in events]
 
 
-def prints(*events: object, code: int = 0) -> tuple[str, ...]:
+def print_command(*events: object, code: int = 0) -> tuple[str, ...]:
     """Return a command that prints these events and exits with this code."""
     text = b"".join(lines(*events)).decode()
     return (sys.executable, "-c", f"import sys; sys.stdout.write({text!r}); sys.exit({code})")
@@ -46,12 +46,12 @@ def prints(*events: object, code: int = 0) -> tuple[str, ...]:
         lines([{"type": "system", "subtype": "init"}, CLAUDE]),  # json with --verbose
     ],
 )
-def test_a_run_of_claude_code(printed) -> None:
+def test_claude_code_report_is_parsed(printed) -> None:
     """All three output formats yield the final message, the cost and the costliest model."""
     assert parse_run(printed) == RUN
 
 
-def test_a_run_of_codex() -> None:
+def test_codex_report_is_parsed() -> None:
     """The last message is the answer. Codex reports usage but neither cost nor model."""
     usage = {"input_tokens": 7, "output_tokens": 3}
     assert parse_run(lines(*CODEX)) == AgentRun("01a2a87a-d1c5", "codex", "Ship it.", None, usage, None)
@@ -64,7 +64,7 @@ def test_a_run_of_codex() -> None:
         ({"result": None, "errors": ["Reached the last turn"]}, "Reached the last turn"),
     ],
 )
-def test_a_run_of_claude_code_that_failed(event, error) -> None:
+def test_failed_claude_code_run_has_an_error(event, error) -> None:
     """The error comes from the `result` field, or else from `errors`."""
     assert parse_run(lines({**CLAUDE, "is_error": True, **event})).error == error
 
@@ -95,29 +95,29 @@ def test_lone_surrogate_is_replaced() -> None:
         (CODEX, "Ship it.", ("01a2a87a-d1c5", "codex", "completed", None)),
     ],
 )
-def test_the_answer_is_the_output_and_the_cost_a_job(cli, store, enqueue, printed, output, job) -> None:
+def test_final_message_is_submitted_and_cost_is_recorded(cli, store, enqueue, printed, output, job) -> None:
     """With `--text`, the agent's final message is the output, and its usage and cost become a model job."""
     task_id = enqueue()
 
-    cli(*WORK, "--drain", "--text", "--", *prints(*printed))
+    cli(*WORK, "--drain", "--text", "--", *print_command(*printed))
 
     assert store.results(task_id)[0].output == output
-    (noted,) = store.jobs(task_id).jobs
-    assert (noted.job_id, noted.model, noted.status, noted.cost_usd) == job
-    assert noted.usage == printed[-1]["usage"]
+    (recorded,) = store.jobs(task_id).jobs
+    assert (recorded.job_id, recorded.model, recorded.status, recorded.cost_usd) == job
+    assert recorded.usage == printed[-1]["usage"]
 
 
 def test_without_text_the_report_is_the_output(cli, store, enqueue) -> None:
     """Without `--text`, the whole report is the output, and the job is still recorded."""
     task_id = enqueue()
 
-    cli(*WORK, "--drain", "--", *prints(CLAUDE))
+    cli(*WORK, "--drain", "--", *print_command(CLAUDE))
 
     assert store.results(task_id)[0].output == CLAUDE
     assert [job.cost_usd for job in store.jobs(task_id).jobs] == [0.0153]
 
 
-def test_a_failed_run_costs_too(cli, store, enqueue) -> None:
+def test_cost_of_a_failed_run_is_recorded(cli, store, enqueue) -> None:
     """A failed run fails with the agent's error. Each attempt's cost is recorded, even for the same session
     id.
     """
@@ -125,7 +125,7 @@ def test_a_failed_run_costs_too(cli, store, enqueue) -> None:
     task_id = enqueue()
     failed = {**CLAUDE, "is_error": True, "result": "Credit balance is too low"}
 
-    cli(*WORK, "--drain", "--text", "--", *prints(failed, code=1))
+    cli(*WORK, "--drain", "--text", "--", *print_command(failed, code=1))
 
     assert [result.error for result in store.results(task_id)] == ["Credit balance is too low"] * 2
     first, second = store.jobs(task_id).jobs
@@ -134,17 +134,17 @@ def test_a_failed_run_costs_too(cli, store, enqueue) -> None:
     assert second.job_id.startswith("547a9bab-9d9c:")
 
 
-def test_a_report_over_the_limit_is_noted(cli, store, enqueue, tmp_path) -> None:
+def test_cost_of_an_oversized_report_is_recorded(cli, store, enqueue, tmp_path) -> None:
     """The cost is recorded even if the report is too large to be the output."""
     task_id = enqueue()
     printed = tmp_path / "printed"
     printed.write_bytes(b"".join(lines(*[{"type": "assistant", "text": "x" * (1 << 20)}] * 5, CLAUDE)))
 
-    for words in ((), ("--text",)):
-        cli(*WORK, "--once", *words, "--", "cat", str(printed))
+    for options in ((), ("--text",)):
+        cli(*WORK, "--once", *options, "--", "cat", str(printed))
 
-    refused, done = store.results(task_id)
-    assert refused.error == "stdout exceeds the limit of 1048576 bytes"
+    rejected, done = store.results(task_id)
+    assert rejected.error == "stdout exceeds the limit of 1048576 bytes"
     assert done.output == RUN.answer
     assert [job.cost_usd for job in store.jobs(task_id).jobs] == [0.0153] * 2
 
@@ -153,7 +153,7 @@ def test_result_is_submitted_if_the_cost_cannot_be_recorded(cli, store, enqueue)
     """If the store rejects the job, a warning is printed and the result is still submitted."""
     task_id = enqueue()
 
-    stderr = cli(*WORK, "--drain", "--text", "--", *prints({**CLAUDE, "session_id": "no id"})).stderr
+    stderr = cli(*WORK, "--drain", "--text", "--", *print_command({**CLAUDE, "session_id": "no id"})).stderr
 
     assert store.results(task_id)[0].output == RUN.answer
     assert f"{task_id}: could not record the cost of the run: invalid_request: job_id" in stderr

@@ -25,7 +25,7 @@ def leased(store, enqueue) -> list[str]:
     return task_ids
 
 
-def test_a_file_may_be_named_as_elsewhere(cli, tmp_path) -> None:
+def test_file_argument_accepts_an_at_prefix(cli, tmp_path) -> None:
     """`@FILE` means FILE, as in commands that take one document."""
     file = tmp_path / "tasks.jsonl"
     file.write_text(lines(spec(task_id="a")))
@@ -82,13 +82,13 @@ def test_only_a_line_feed_ends_a_line(cli) -> None:
         ("[" * 9_999, "invalid JSON: nested too deeply"),
     ],
 )
-def test_a_broken_file_is_wrong_usage(cli, command, text, why) -> None:
+def test_invalid_json_is_a_usage_error(cli, command, text, why) -> None:
     """Invalid JSON is a usage error that gives the line number."""
     assert f"Invalid value for 'FILE': {why}" in cli(command, "-", input=text, code=2).stderr
 
 
 @pytest.mark.parametrize("command", ["enqueue-batch", "submit-batch"])
-def test_a_file_that_cannot_be_read_is_wrong_usage(cli, tmp_path, command) -> None:
+def test_unreadable_file_is_a_usage_error(cli, tmp_path, command) -> None:
     """The error names the missing file or the directory."""
     assert "cannot read absent: No such file" in cli(command, "absent", code=2).stderr
     assert "Is a directory" in cli(command, str(tmp_path), code=2).stderr
@@ -106,24 +106,24 @@ def test_the_store_rejects_json_that_is_not_a_batch(cli, command, text) -> None:
 
 def test_a_misspelled_field_gets_a_suggestion(cli) -> None:
     """An unknown field is reported with its line and a suggestion."""
-    refused = cli("enqueue-batch", "-", input=lines(spec(), {**spec(), "prority": 3}), code=1)
+    rejected = cli("enqueue-batch", "-", input=lines(spec(), {**spec(), "prority": 3}), code=1)
 
-    said = "error: invalid_request: tasks[1]: unknown field 'prority': did you mean 'priority'?"
-    assert refused.stderr.startswith(said)
+    expected = "error: invalid_request: tasks[1]: unknown field 'prority': did you mean 'priority'?"
+    assert rejected.stderr.startswith(expected)
 
 
-def test_enqueue_batch_is_all_or_none(cli) -> None:
+def test_enqueue_batch_is_atomic(cli) -> None:
     """One invalid task rejects the whole batch, and the error gives its position."""
     given = lines(*(spec() for _ in range(9)), spec(queue="absent"))
 
-    refused = cli("enqueue-batch", "-", input=given, code=1)
+    rejected = cli("enqueue-batch", "-", input=given, code=1)
 
-    assert refused.stderr.startswith("error: not_found: tasks[9]: no queue absent")
-    assert refused.stdout == ""
+    assert rejected.stderr.startswith("error: not_found: tasks[9]: no queue absent")
+    assert rejected.stdout == ""
     assert cli.json("counts")["queues"]["q"]["ready"] == 0
 
 
-def test_submit_batch_prints_a_line_for_each(cli, leased) -> None:
+def test_submit_batch_prints_one_line_per_result(cli, leased) -> None:
     """Each result gets one line, in order, and the exit code is 0 if all are stored."""
     given = lines(
         {"task_id": leased[0], "fencing_token": 1, "output": {"n": 1}},
@@ -143,7 +143,7 @@ def test_submit_batch_prints_a_line_for_each(cli, leased) -> None:
     assert cli.json("tasks", "show", leased[1])["last_error"] == "boom"
 
 
-def test_too_many_outcomes_are_refused_before_the_rest_is_read(cli) -> None:
+def test_oversized_batch_is_rejected_before_the_rest_is_read(cli) -> None:
     """Input after the batch limit is not read."""
     outcome = {"task_id": "a", "fencing_token": 1}
     given = lines(*[outcome] * 101) + "no JSON"
@@ -151,7 +151,7 @@ def test_too_many_outcomes_are_refused_before_the_rest_is_read(cli) -> None:
     assert "at most 100 items" in cli("submit-batch", "-", input=given, code=1).stderr
 
 
-def test_submit_batch_derives_its_keys(cli, leased) -> None:
+def test_submit_batch_derives_idempotency_keys(cli, leased) -> None:
     """A missing or null idempotency key defaults to that of `tessera submit`, so resubmitting is a replay."""
     given = lines(
         {"task_id": leased[0], "fencing_token": 1},
@@ -162,12 +162,12 @@ def test_submit_batch_derives_its_keys(cli, leased) -> None:
     first = cli.json("submit-batch", "-", input=given)["results"]
     again = cli.json("submit-batch", "-", input=given)["results"]
 
-    assert [one["idempotency_key"] for one in first] == [f"{leased[0]}:1", f"{leased[1]}:1", "mine"]
-    assert again == [{**one, "replayed": True} for one in first]
+    assert [result["idempotency_key"] for result in first] == [f"{leased[0]}:1", f"{leased[1]}:1", "mine"]
+    assert again == [{**result, "replayed": True} for result in first]
     assert cli.json("submit", leased[0], "1", "null")["replayed"] is True
 
 
-def test_submit_batch_exits_1_when_one_is_refused(cli, leased) -> None:
+def test_submit_batch_exits_1_if_a_result_is_rejected(cli, leased) -> None:
     """Rejected results are reported by code in the table, in JSON and on stderr. The others are stored."""
     given = lines(
         {"task_id": leased[0], "fencing_token": 2},
@@ -176,19 +176,24 @@ def test_submit_batch_exits_1_when_one_is_refused(cli, leased) -> None:
         {"task_id": leased[2], "fencing_token": 1, "idempotency_key": f"{leased[1]}:1"},
     )
 
-    answer = cli("submit-batch", "-", input=given, code=1)
+    printed = cli("submit-batch", "-", input=given, code=1)
     results = cli.json("submit-batch", "-", input=given, code=1)["results"]
 
-    assert answer.stderr == "error: 3 of 4 were rejected: idempotency_conflict, not_found, stale_lease\n"
-    rows = answer.stdout.splitlines()[1:]
+    assert printed.stderr == "error: 3 of 4 were rejected: idempotency_conflict, not_found, stale_lease\n"
+    rows = printed.stdout.splitlines()[1:]
     assert [row.split()[1] for row in rows] == ["refused", "ok", "refused", "refused"]
     assert "stale_lease: The lease has expired" in rows[0]
-    assert [one.get("code") for one in results] == ["stale_lease", None, "not_found", "idempotency_conflict"]
+    assert [result.get("code") for result in results] == [
+        "stale_lease",
+        None,
+        "not_found",
+        "idempotency_conflict",
+    ]
     assert cli.json("tasks", "results", leased[1])["results"][0]["output"] == "kept"
     assert cli.json("tasks", "show", leased[0])["state"] == "leased"
 
 
-def test_claim_with_a_limit_answers_a_list(cli, enqueue) -> None:
+def test_claim_with_a_limit_returns_a_list(cli, enqueue) -> None:
     """`--limit` claims up to that many tasks and always returns a list."""
     ids = [enqueue() for _ in range(4)]
 
@@ -199,7 +204,7 @@ def test_claim_with_a_limit_answers_a_list(cli, enqueue) -> None:
     assert [lease["task_id"] for lease in rest["leases"]] == ids[3:]
 
 
-def test_claim_with_a_limit_for_people(cli, enqueue) -> None:
+def test_claim_with_a_limit_prints_one_line_per_lease(cli, enqueue) -> None:
     """Each lease is a line with its token and brief."""
     ids = [enqueue(brief={"n": n}) for n in range(2)]
 
@@ -228,13 +233,13 @@ def test_claim_with_a_limit_waits_for_the_first(cli, enqueue) -> None:
 
 
 @pytest.mark.parametrize("limit", ["0", "101", "-1"])
-def test_claim_s_limit_has_bounds(cli, enqueue, limit) -> None:
+def test_claim_limit_out_of_range_is_rejected(cli, enqueue, limit) -> None:
     """The store rejects a limit outside 1 to 100, and nothing is leased."""
     enqueue()
 
-    refused = cli("claim", "q", "--worker", "w", "--limit", limit, code=1)
+    rejected = cli("claim", "q", "--worker", "w", "--limit", limit, code=1)
 
-    assert refused.stderr.startswith("error: invalid_request: ")
+    assert rejected.stderr.startswith("error: invalid_request: ")
     assert cli.json("counts")["queues"]["q"]["leased"] == 0
     cli("claim", "q", "--worker", "w", "--limit", "many", code=2)
 
@@ -245,10 +250,10 @@ def test_claim_of_several_queues(cli, store, enqueue) -> None:
     store.define_queue("third")
     ids = {enqueue(), enqueue(queue="other"), enqueue(queue="other")}
 
-    one = cli.json("claim", "third", "q", "other", "third", "--worker", "w")
-    two = cli.json("claim", "third", "q", "other", "--worker", "w", "--limit", "9")["leases"]
+    single = cli.json("claim", "third", "q", "other", "third", "--worker", "w")
+    batch = cli.json("claim", "third", "q", "other", "--worker", "w", "--limit", "9")["leases"]
 
-    assert {one["task_id"], *(lease["task_id"] for lease in two)} == ids
+    assert {single["task_id"], *(lease["task_id"] for lease in batch)} == ids
     assert cli.json("claim", "third", "q", "other", "--worker", "w")["lease"] is None
     assert cli("claim", "q", "absent", "--worker", "w", code=1).stderr.startswith("error: not_found: ")
 
@@ -258,7 +263,7 @@ def test_claim_needs_a_queue(cli) -> None:
     assert "Missing argument 'QUEUE...'" in cli("claim", "--worker", "w", code=2).stderr
 
 
-def test_claim_batch_again_under_the_same_key(cli, enqueue) -> None:
+def test_batch_claim_is_idempotent(cli, enqueue) -> None:
     """The same idempotency key returns the same leases and claims no more tasks."""
     for _ in range(4):
         enqueue()

@@ -17,7 +17,7 @@ from tessera.core.limits import PAGE_MAX
 
 Tab = Callable[[str], str]
 # Ctrl-T prints the current line and clears it.
-SET_UP = r"""
+BASHRC = r"""
 eval "$(_TESSERA_COMPLETE=bash_source tessera)"
 bind -x '"\C-t": printf "<%s>%s\n" "$READLINE_LINE" END; READLINE_LINE='
 """
@@ -26,22 +26,22 @@ bind -x '"\C-t": printf "<%s>%s\n" "$READLINE_LINE" END; READLINE_LINE='
 @pytest.fixture(scope="module")
 def tab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tab]:
     """A function that returns a line after pressing Tab, in a directory with two stores."""
-    folder = tmp_path_factory.mktemp("completion")
+    directory = tmp_path_factory.mktemp("completion")
     for file, queue, ids in (
         ("tessera.db", "mail", ["thread-40", *[None] * PAGE_MAX, "import:2026-11", "import:2026-12"]),
         ("other.db", "builds", ["wheel"]),
     ):
-        with tessera.open(str(folder / file)) as store:
+        with tessera.open(str(directory / file)) as store:
             store.define_queue(queue)
             for task_id in ids:
                 store.enqueue(queue=queue, kind="k", brief={}, task_id=task_id)
-    (folder / "rc").write_text(SET_UP)
+    (directory / "rc").write_text(BASHRC)
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    env = {"PATH": path, "HOME": str(folder), "TERM": "xterm"}
+    env = {"PATH": path, "HOME": str(directory), "TERM": "xterm"}
     keyboard, terminal = pty.openpty()
     with subprocess.Popen(
         ["bash", "--rcfile", "rc", "-i"],
-        cwd=folder,
+        cwd=directory,
         env=env,
         stdin=terminal,
         stdout=terminal,
@@ -89,11 +89,11 @@ def tab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tab]:
     ],
 )
 def test_tab_completes(tab: Tab, typed: str, added: str) -> None:
-    """Commands, options, files, and the queues and tasks of the store that the line names."""
+    """Tab completes commands, options, files, and the queues and tasks of the selected store."""
     assert tab(typed) == typed + added
 
 
-def test_a_saved_script_of_click_still_works(cli, enqueue) -> None:
+def test_saved_click_completion_script_still_works(cli, enqueue) -> None:
     """A completion script saved from an earlier version still works."""
     task_id = enqueue()
     cli.env |= {"_TESSERA_COMPLETE": "bash_complete", "COMP_WORDS": "tessera cancel t", "COMP_CWORD": "2"}

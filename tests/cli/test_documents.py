@@ -18,18 +18,18 @@ import pytest
         "[" * 9999,
     ],
 )
-def test_anything_but_one_json_document_is_wrong_usage(cli, text) -> None:
+def test_invalid_json_is_a_usage_error(cli, text) -> None:
     """Invalid JSON is a usage error that names the argument, and nothing is stored."""
-    refused = cli("enqueue", "q", "k", text, code=2)
+    rejected = cli("enqueue", "q", "k", text, code=2)
 
-    assert "Invalid value for 'BRIEF': invalid JSON" in refused.stderr
+    assert "Invalid value for 'BRIEF': invalid JSON" in rejected.stderr
     assert cli.json("tasks", "list")["tasks"] == []
 
 
-def test_a_word_without_quotes(cli) -> None:
+def test_unquoted_string_gets_a_quoting_hint(cli) -> None:
     """For a bare word such as `allow`, the error shows how to quote a JSON string in the shell."""
-    refused = cli("questions", "answer", "q_1", "allow", code=2)
-    assert """a string needs its own quotes, as in '"yes"'""" in refused.stderr
+    rejected = cli("questions", "answer", "q_1", "allow", code=2)
+    assert """a string needs its own quotes, as in '"yes"'""" in rejected.stderr
 
 
 def test_brief_from_a_file_and_from_standard_input(cli, tmp_path) -> None:
@@ -44,7 +44,7 @@ def test_brief_from_a_file_and_from_standard_input(cli, tmp_path) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_what_windows_saves_is_read(cli, store, tmp_path, encoding) -> None:
+def test_windows_encodings_are_accepted(cli, store, tmp_path, encoding) -> None:
     """Byte order marks and UTF-16 are accepted on standard input, in files and in key files."""
     text = '{"grün": 1}\r\n'
     (tmp_path / "brief.json").write_text(text, encoding=encoding)
@@ -57,17 +57,17 @@ def test_what_windows_saves_is_read(cli, store, tmp_path, encoding) -> None:
     assert [task["brief"] for task in cli.json("tasks", "list")["tasks"]] == [{"grün": 1}] * 2
 
 
-def test_a_file_without_end_is_refused_after_the_bound(cli) -> None:
+def test_endless_input_is_rejected_at_the_size_limit(cli) -> None:
     """Input beyond the size limit is not read."""
     assert "more than 16,777,216 bytes" in cli("enqueue", "q", "k", "@/dev/zero", code=2).stderr
 
 
-def test_missing_file_is_wrong_usage(cli) -> None:
+def test_missing_file_is_a_usage_error(cli) -> None:
     """A missing file is a usage error that names it."""
     assert "cannot read absent.json: No such file" in cli("enqueue", "q", "k", "@absent.json", code=2).stderr
 
 
-def test_broken_utf_8_is_wrong_usage(cli) -> None:
+def test_invalid_utf8_is_a_usage_error(cli) -> None:
     """Invalid UTF-8 is rejected."""
     assert "not UTF-8" in cli("enqueue", "q", "k", "-", input=b'{"n": "\xff"}', code=2).stderr
 
@@ -86,12 +86,12 @@ def test_a_duration_is_a_finite_number(cli, seconds) -> None:
     cli("enqueue", "q", "k", "{}", "--delay", seconds, code=2)
 
 
-def test_a_store_that_cannot_be_opened_is_refused(cli, tmp_path) -> None:
+def test_unopenable_store_gives_a_one_line_error(cli, tmp_path) -> None:
     """A path that is not a store gives a one-line error and exit code 1."""
-    refused = cli("queues", "list", "--store", str(tmp_path), code=1)
+    rejected = cli("queues", "list", "--store", str(tmp_path), code=1)
 
-    assert refused.stderr.startswith("error: unavailable: ")
-    assert len(refused.stderr.splitlines()) == 1
+    assert rejected.stderr.startswith("error: unavailable: ")
+    assert len(rejected.stderr.splitlines()) == 1
 
 
 def test_store_option_wins_over_the_environment(cli, tmp_path) -> None:
@@ -104,7 +104,7 @@ def test_store_option_wins_over_the_environment(cli, tmp_path) -> None:
     assert cli.json("records", "stores") == {"stores": [], "next": None}
 
 
-def test_a_duration_is_typed_the_same_everywhere(cli) -> None:
+def test_durations_have_one_syntax_everywhere(cli) -> None:
     """`5m` works as a delay and as a queue setting."""
     (task_id,) = (cli("enqueue", "q", "k", "{}", "--delay", "5m").stdout.strip(),)
     task = cli.json("tasks", "show", task_id)

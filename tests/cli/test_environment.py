@@ -11,11 +11,11 @@ import tessera
 from tessera.cli.common.environment import every_name, misspelt
 
 
-@pytest.mark.parametrize("left", ["\r", '"', "'"])
-def test_quotes_and_line_endings_are_stripped(cli, left) -> None:
+@pytest.mark.parametrize("stray", ["\r", '"', "'"])
+def test_quotes_and_line_endings_are_stripped(cli, stray) -> None:
     """Quotes and Windows line endings are stripped from the store URL and all other settings."""
     url = cli.env["TESSERA_STORE"]
-    cli.env["TESSERA_STORE"] = f"{left.strip()}{url}{left}"
+    cli.env["TESSERA_STORE"] = f"{stray.strip()}{url}{stray}"
 
     assert cli.json("queues", "list")["queues"][0]["name"] == "q"
 

@@ -23,20 +23,25 @@ def file(tmp_path):
 
 
 def test_put_and_get_a_blob(cli, store, file, tmp_path) -> None:
-    """A file and standard input are stored under their hash, which is printed bare, and come back whole."""
+    """A file or stdin is stored under its hash, which is printed, and downloads unchanged."""
     assert cli("blobs", "put", str(file)).stdout == SHA256 + "\n"
     assert cli.json("blobs", "put", "-", input=DATA) == {"sha256": SHA256, "size": len(DATA)}
     assert cli.json("blobs", "show", SHA256) == {"sha256": SHA256, "size": len(DATA)}
 
     assert cli("blobs", "get", SHA256).stdout_bytes == DATA
     out = tmp_path / "out.bin"
-    said = cli("blobs", "get", SHA256, "--output", str(out))
+    result = cli("blobs", "get", SHA256, "--output", str(out))
     assert out.read_bytes() == DATA
-    assert said.stdout.startswith("wrote 1,280,000 bytes, verified against " + SHA256)
-    facts = cli.json("blobs", "get", SHA256, "-o", str(out), "--range", "1-2")
+    assert result.stdout.startswith("wrote 1,280,000 bytes, verified against " + SHA256)
+    metadata = cli.json("blobs", "get", SHA256, "-o", str(out), "--range", "1-2")
     assert out.read_bytes() == DATA[1:3]
-    assert (facts["first"], facts["length"], facts["size"], facts["partial"]) == (1, 2, len(DATA), True)
-    assert "pieces" not in facts
+    assert (metadata["first"], metadata["length"], metadata["size"], metadata["partial"]) == (
+        1,
+        2,
+        len(DATA),
+        True,
+    )
+    assert "pieces" not in metadata
 
 
 @pytest.mark.parametrize(
@@ -44,8 +49,8 @@ def test_put_and_get_a_blob(cli, store, file, tmp_path) -> None:
     [("0-0", DATA[:1]), ("10-19", DATA[10:20]), ("1279999-", DATA[-1:]), ("-5", DATA[-5:]),
      ("5-9999999", DATA[5:]), ("0-", DATA), ("-9999999", DATA)],
 )  # fmt: skip
-def test_a_range(cli, store, part, expected) -> None:
-    """`A-B` has both ends, `A-` goes to the end, `-N` is the last N bytes."""
+def test_range_selects_bytes(cli, store, part, expected) -> None:
+    """`A-B` is inclusive, `A-` reads to the end, and `-N` reads the last N bytes."""
     store.put_blob(DATA)
     store.put_object("nouns", "k", DATA)
 
@@ -71,15 +76,15 @@ def test_a_range(cli, store, part, expected) -> None:
         " 0-1",
     ],
 )
-def test_no_range(cli, store, part) -> None:
+def test_malformed_range_is_a_usage_error(cli, store, part) -> None:
     """A malformed range is a usage error and writes nothing."""
     store.put_blob(DATA)
 
-    refused = cli("blobs", "get", SHA256, "--range", part, code=2)
-    assert (refused.stdout, "--range" in refused.stderr) == ("", True)
+    rejected = cli("blobs", "get", SHA256, "--range", part, code=2)
+    assert (rejected.stdout, "--range" in rejected.stderr) == ("", True)
 
 
-def test_refusals_reach_the_shell(cli, store, tmp_path) -> None:
+def test_failed_transfers_exit_with_an_error(cli, store, tmp_path) -> None:
     """Unknown blobs, out-of-range requests and oversized files fail without leaving a file behind."""
     store.put_blob(DATA)
     out = tmp_path / "out.bin"
@@ -96,7 +101,7 @@ def test_refusals_reach_the_shell(cli, store, tmp_path) -> None:
     assert large.stderr.startswith("error: invalid_request: ")
 
 
-def test_an_existing_file_is_replaced_only_by_whole_bytes(cli, store, tmp_path) -> None:
+def test_failed_download_keeps_the_existing_file(cli, store, tmp_path) -> None:
     """A failed download leaves the existing file unchanged."""
     store.put_blob(DATA)
     store._transport._engine._writer.connection.execute("update chunks set bytes = x'00' where chunk = 1")
@@ -110,10 +115,10 @@ def test_an_existing_file_is_replaced_only_by_whole_bytes(cli, store, tmp_path) 
     assert left == ["out.bin"]
 
 
-def test_buckets(cli, store) -> None:
-    """A bucket is made, described and listed, as a table and as JSON."""
-    made = cli.json("buckets", "define", "drafts", "--description", "before review")
-    assert (made["name"], made["description"], made["objects"], made["bytes"]) == (
+def test_define_and_list_buckets(cli, store) -> None:
+    """A bucket can be created, described and listed, as a table and as JSON."""
+    created = cli.json("buckets", "define", "drafts", "--description", "before review")
+    assert (created["name"], created["description"], created["objects"], created["bytes"]) == (
         "drafts",
         "before review",
         0,
@@ -122,15 +127,15 @@ def test_buckets(cli, store) -> None:
     store.put_object("drafts", "k", b"x" * 1_234)
 
     listed = cli.json("buckets", "list")["buckets"]
-    assert [one["name"] for one in listed if one["objects"]] == ["drafts"]
+    assert [bucket["name"] for bucket in listed if bucket["objects"]] == ["drafts"]
     text = cli("buckets", "list").stdout
     assert "drafts" in text
     assert "1,234" in text
     assert cli("buckets", "define", "drafts").stdout.count("before review") == 1
 
 
-def test_objects(cli, store, file, tmp_path) -> None:
-    """Versions are put with their type, shown, listed, and read back by number."""
+def test_put_and_get_object_versions(cli, store, file, tmp_path) -> None:
+    """Object versions can be uploaded with a content type, shown, listed and downloaded by number."""
     first = cli.json("objects", "put", "nouns", "k", "-", "--content-type", "text/plain", input=b"first")
     assert (first["version"], first["size"], first["content_type"]) == (1, 5, "text/plain")
     lost = cli("objects", "put", "nouns", "k", str(file), code=1)
@@ -142,34 +147,34 @@ def test_objects(cli, store, file, tmp_path) -> None:
     assert cli.json("objects", "show", "nouns", "k", "--version", "1") == first
     assert cli.json("objects", "show", "nouns", "k")["sha256"] == SHA256
     history = cli.json("objects", "history", "nouns", "k", "--limit", "1")
-    assert ([one["version"] for one in history["versions"]], history["next"]) == ([1], 1)
+    assert ([version["version"] for version in history["versions"]], history["next"]) == ([1], 1)
     assert "More: --after 1" in cli("objects", "history", "nouns", "k", "--limit", "1").stderr
     assert cli.json("objects", "history", "nouns", "k", "--after", "1")["versions"][0]["version"] == 2
 
 
-def test_a_place_that_cannot_be_written(cli, store) -> None:
+def test_unwritable_output_path_is_reported(cli, store) -> None:
     """A missing directory produces a one-line error that names the requested file."""
     store.put_object("nouns", "k", DATA)
-    refused = cli("objects", "get", "nouns", "k", "--output", "absent/file", code=1)
-    said = "--output: cannot write absent/file: No such file or directory"
-    assert refused.stderr == f"error: invalid_request: {said}\n"
+    rejected = cli("objects", "get", "nouns", "k", "--output", "absent/file", code=1)
+    expected = "--output: cannot write absent/file: No such file or directory"
+    assert rejected.stderr == f"error: invalid_request: {expected}\n"
 
 
-def test_list_pages(cli, store) -> None:
+def test_object_list_is_paginated(cli, store) -> None:
     """Listing supports a cursor and a literal prefix."""
     for key in ("a_b", "axb", "a_c"):
         store.put_object("nouns", key, b"")
 
     page = cli.json("objects", "list", "nouns", "--prefix", "a_", "--limit", "1")
-    assert ([one["key"] for one in page["objects"]], page["next"]) == (["a_b"], "a_b")
+    assert ([meta["key"] for meta in page["objects"]], page["next"]) == (["a_b"], "a_b")
     rest = cli.json("objects", "list", "nouns", "--prefix", "a_", "--after", "a_b")
-    assert ([one["key"] for one in rest["objects"]], rest["next"]) == (["a_c"], None)
+    assert ([meta["key"] for meta in rest["objects"]], rest["next"]) == (["a_c"], None)
     assert cli("objects", "list", "nouns", "--limit", "1").stderr == "More: --after a_b\n"
     assert cli("objects", "list", "kits").stdout == "No objects found.\n"
 
 
 @pytest.mark.parametrize("on_terminal", [False, True])
-def test_progress_is_for_terminals(url, store, file, on_terminal) -> None:
+def test_progress_bar_appears_only_on_a_terminal(url, store, file, on_terminal) -> None:
     """A progress bar is shown on stderr only if that is a terminal."""
     ours, theirs = pty.openpty()
     command = [sys.executable, "-m", "tessera.cli.main", "blobs", "put", str(file)]
@@ -183,8 +188,8 @@ def test_progress_is_for_terminals(url, store, file, on_terminal) -> None:
             timeout=60,
             stderr=stderr if on_terminal else subprocess.PIPE,
         )
-        said = os.read(ours, 65_536).decode() if on_terminal else ran.stderr.decode()
+        progress = os.read(ours, 65_536).decode() if on_terminal else ran.stderr.decode()
     os.close(ours)
 
     assert ran.stdout.decode() == SHA256 + "\n"
-    assert ("100%" in said, said == "") == (on_terminal, not on_terminal)
+    assert ("100%" in progress, progress == "") == (on_terminal, not on_terminal)

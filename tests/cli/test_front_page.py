@@ -15,7 +15,7 @@ from tests.cli.conftest import Cli
 
 
 def fail(store: Tessera, task_id: str, error: str, queue: str = "code") -> None:
-    """Enqueue a task and let it die."""
+    """Enqueue a task and fail its only attempt."""
     store.define_queue(queue, max_attempts=1)
     store.enqueue(queue=queue, kind="k", brief={"do": f"Build {task_id}"}, task_id=task_id)
     lease = store.claim(queue, "ann")
@@ -43,7 +43,7 @@ def test_the_commands_that_status_suggests_resolve_everything(any_cli: Cli, fail
     assert text.startswith("1 running, 0 ready, 4 failed, 1 to answer")
     assert "3 tasks: TimeoutError: after 2 s [code]" in text
     assert "Write the server" in text
-    assert [(each["type"], each["count"]) for each in status["attention"]] == [
+    assert [(item["type"], item["count"]) for item in status["attention"]] == [
         ("question", 1),
         ("dead", 3),
         ("dead", 1),

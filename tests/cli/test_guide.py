@@ -25,12 +25,12 @@ ROWS = [
     for line in guide.text().splitlines()
     if line[:1] == "|"
 ]
-IN_PLACE = re.findall(r"`(tessera [^`]+)`", guide.text())
-COMMANDS = [*BLOCKS, *IN_PLACE]
+INLINE_COMMANDS = re.findall(r"`(tessera [^`]+)`", guide.text())
+COMMANDS = [*BLOCKS, *INLINE_COMMANDS]
 
 
-def test_it_is_short() -> None:
-    """An agent pays for every word each time it reads them."""
+def test_guide_is_short() -> None:
+    """The guide is limited in length, because agents spend tokens on it every time they read it."""
     assert len(guide.text().split()) <= WORDS_MAX
 
 
@@ -41,7 +41,7 @@ def test_every_command_of_a_worker_is_shown() -> None:
 
 
 @pytest.mark.parametrize("over_http", [False, True], ids=["file", "service"])
-def test_its_commands_run(tmp_path: Path, over_http: bool) -> None:
+def test_guide_commands_run(tmp_path: Path, over_http: bool) -> None:
     """Each command in the guide has the described effect, on a file and on a service."""
     with serving(tmp_path) as service, tessera.open(str(service.store)) as store:
         service.queue("review")
@@ -58,7 +58,7 @@ def test_its_commands_run(tmp_path: Path, over_http: bool) -> None:
             if "resume" in command:
                 store.as_key(asking).park(task_id, 1, "Which licence?")
                 env["TESSERA_KEY"] = answering
-            script = _filled(command, task_id)
+            script = _fill_placeholders(command, task_id)
             completed = subprocess.run(["bash", "-euc", script], env=env, capture_output=True, text=True)
             assert (completed.returncode, completed.stderr) == (0, ""), command
             assert store.task(task_id).state == _state_after(command), command
@@ -66,7 +66,7 @@ def test_its_commands_run(tmp_path: Path, over_http: bool) -> None:
                 store.cancel(task_id, "The next command needs the queue for itself.")
 
 
-def _filled(command: str, task_id: str) -> str:
+def _fill_placeholders(command: str, task_id: str) -> str:
     """Fill in a command's upper-case placeholders, and make its heartbeat loop run once."""
     for word, value in {
         "TASK": task_id,
@@ -94,22 +94,22 @@ def _state_after(command: str) -> str:
     return next(state for word, state in words.items() if re.search(rf"(?<![\w-]){word}\b", command))
 
 
-def test_its_fields_and_codes_exist() -> None:
+def test_guide_mentions_only_existing_fields_and_codes() -> None:
     """The fields and error codes that the guide mentions exist."""
     for _, command, fields in (row for row in ROWS if len(row) == 3 and "tessera" in row[1]):
-        asked = {field.name for field in msgspec.structs.fields(SURFACE[command.split()[1]].ask)}
-        assert set(re.findall(r"`(\w+)`", fields)) <= asked
+        request_fields = {field.name for field in msgspec.structs.fields(SURFACE[command.split()[1]].ask)}
+        assert set(re.findall(r"`(\w+)`", fields)) <= request_fields
     codes = {code for row in ROWS if len(row) == 2 for code in re.findall(r"`(\w+)`", row[0])}
     known = {
-        one.code
-        for one in vars(errors).values()
-        if isinstance(one, type) and issubclass(one, errors.TesseraError)
+        error.code
+        for error in vars(errors).values()
+        if isinstance(error, type) and issubclass(error, errors.TesseraError)
     }
     assert codes
     assert codes <= known
 
 
-def test_the_same_text_everywhere(tmp_path: Path) -> None:
+def test_guide_is_the_same_in_every_interface(tmp_path: Path) -> None:
     """The CLI, the service (without a key) and the skill all provide the same text."""
     cli = Cli(str(tmp_path / "absent.db"))
     assert cli("guide").stdout == guide.text()
@@ -122,7 +122,7 @@ def test_the_same_text_everywhere(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("client", "directory"), [("claude", ".claude"), ("codex", ".agents")])
-def test_a_skill_goes_in_and_out(
+def test_skill_is_installed_and_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, client: str, directory: str
 ) -> None:
     """The skill is previewed, confirmed, installed where the agent looks, and removed without a trace."""
@@ -131,23 +131,23 @@ def test_a_skill_goes_in_and_out(
     words = ("mcp", "install", client, "--skill")
     path = tmp_path / directory / "skills" / "tessera" / "SKILL.md"
 
-    asked = cli(*words, input="n\n", code=1)
-    assert "+name: tessera" in asked.stderr
+    declined = cli(*words, input="n\n", code=1)
+    assert "+name: tessera" in declined.stderr
     assert list(tmp_path.iterdir()) == []
     cli(*words, input="y\n")
     assert path.read_text() == guide.skill("tessera")
     assert path.read_text().endswith(guide.text())
     assert "nothing to change" in cli(*words).stdout
 
-    asked = cli(*words, "--remove", input="n\n", code=1)
-    assert "-name: tessera" in asked.stderr
+    declined = cli(*words, "--remove", input="n\n", code=1)
+    assert "-name: tessera" in declined.stderr
     assert path.exists()
     cli(*words, "--remove", "--yes")
     assert list(tmp_path.iterdir()) == []
     assert cli.json(*words, "--remove") == {"path": str(path), "changed": False}
 
 
-def test_a_skill_for_all_projects(tmp_path: Path) -> None:
+def test_skill_can_be_installed_at_a_custom_path(tmp_path: Path) -> None:
     """`--settings` chooses the file, and removal deletes only the skill's own directory."""
     cli = Cli(str(tmp_path / "absent.db"))
     path = tmp_path / "home" / "skills" / "tessera" / "SKILL.md"
@@ -160,8 +160,8 @@ def test_a_skill_for_all_projects(tmp_path: Path) -> None:
     assert list(path.parent.parent.parent.rglob("*")) == [path.parent.parent]
 
 
-def test_removing_a_skill_leaves_what_is_beside_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Other skills, and other files in the same folder, stay."""
+def test_removing_a_skill_keeps_other_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Other skills and other files in the skill's directory are kept."""
     monkeypatch.chdir(tmp_path)
     cli = Cli(str(tmp_path / "absent.db"))
     other = tmp_path / ".claude" / "skills" / "queue" / "notes.md"

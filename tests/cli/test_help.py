@@ -144,7 +144,7 @@ def test_help_shows_an_example(path: str, command: click.Command) -> None:
     assert f"{path} " in text.split("Example:")[1] or f"{path}\n" in text.split("Example:")[1]
 
 
-def test_a_group_cuts_off_no_line() -> None:
+def test_group_help_truncates_no_summary() -> None:
     """No summary in a group's help is truncated at 80 columns."""
     for path, group in [("tessera", main), *commands()]:
         if isinstance(group, click.Group):
@@ -162,13 +162,13 @@ def test_commands_share_their_options(path: str, command: click.Command) -> None
         return
     names = {name for param in command.params for name in param.opts}
 
-    room = " ".join(path.split()[:2])
+    group = " ".join(path.split()[:2])
     if path not in WITHOUT_STORE:
         assert {
             "tessera message": "--catalog",
             "tessera wake": "--socket",
             "tessera migrate-store": "source",
-        }.get(room, "--store") in names
+        }.get(group, "--store") in names
     assert ("--json" in names) == (path not in WITHOUT_JSON)
 
 
@@ -187,12 +187,12 @@ def test_version(cli) -> None:
     assert cli("--version").stdout.startswith("tessera, version ")
 
 
-def test_unknown_command_is_wrong_usage(cli) -> None:
+def test_unknown_command_is_a_usage_error(cli) -> None:
     """An unknown command is a usage error that suggests a similar one."""
     assert "Did you mean 'claim'?" in cli("claimx", code=2).stderr
 
 
-def test_missing_argument_is_wrong_usage(cli) -> None:
+def test_missing_argument_is_a_usage_error(cli) -> None:
     """A missing argument is a usage error."""
     assert "Missing argument 'TASK'" in cli("heartbeat", code=2).stderr
 

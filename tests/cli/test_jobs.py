@@ -32,13 +32,13 @@ def test_register_prints_the_job_as_json(cli, leased) -> None:
 
 def test_register_needs_the_live_lease_and_a_model(cli, leased) -> None:
     """A wrong token is `stale_lease`, and a missing model is a usage error."""
-    refused = cli("jobs", "register", leased, "2", "resp_1", "--model", "muse", code=1)
+    rejected = cli("jobs", "register", leased, "2", "resp_1", "--model", "muse", code=1)
 
-    assert refused.stderr.startswith("error: stale_lease: ")
+    assert rejected.stderr.startswith("error: stale_lease: ")
     assert "Missing option '--model'" in cli("jobs", "register", leased, "1", "resp_1", code=2).stderr
 
 
-def test_update_passes_every_option_on(cli, store, leased, tmp_path) -> None:
+def test_update_applies_every_option(cli, store, leased, tmp_path) -> None:
     """Status, usage and cost can each be updated without changing the others."""
     store.register_job(leased, 1, "resp_1", "muse")
     (tmp_path / "usage.json").write_text('{"tokens": 3}')
@@ -60,7 +60,7 @@ def test_update_passes_every_option_on(cli, store, leased, tmp_path) -> None:
     ],
     ids=" ".join,
 )  # fmt: skip
-def test_update_used_wrongly(cli, store, leased, options) -> None:
+def test_invalid_update_options_are_usage_errors(cli, store, leased, options) -> None:
     """No option, an unknown status, invalid JSON and an invalid cost are usage errors."""
     job = store.register_job(leased, 1, "resp_1", "muse")
 
@@ -69,7 +69,7 @@ def test_update_used_wrongly(cli, store, leased, options) -> None:
     assert store.jobs().jobs == [job]
 
 
-def test_update_refused_by_the_store(cli, store, leased) -> None:
+def test_store_rejects_invalid_updates(cli, store, leased) -> None:
     """The store rejects non-object usage, a job that has ended and an unknown job."""
     store.register_job(leased, 1, "resp_1", "muse")
     assert cli("jobs", "update", "resp_1", "--usage", "[]", code=1).stderr.startswith("error: invalid_req")
@@ -91,7 +91,7 @@ def test_a_cancelled_job_fails_its_task(cli, store, leased) -> None:
     assert (task["state"], task["failures"]) == ("ready", 1)
 
 
-def test_list_pages(cli, store, enqueue, leased) -> None:
+def test_job_list_is_paginated(cli, store, enqueue, leased) -> None:
     """Jobs can be paged for one task or for all, in JSON and as a table."""
     other = enqueue()
     assert store.claim("q", "w2") is not None
@@ -111,6 +111,6 @@ def test_list_pages(cli, store, enqueue, leased) -> None:
     assert cli("jobs", "list", "absent", code=1).stderr.startswith("error: not_found: ")
 
 
-def test_the_command_line_knows_the_statuses() -> None:
+def test_status_choices_match_the_store() -> None:
     """`--status` accepts exactly the statuses that the store does."""
     assert get_args(JobStatus) == jobs.STATUSES

@@ -19,9 +19,9 @@ from tessera.surface import SURFACE
 SHA256 = "9834876dcfb05cb167a5c24953eba58c4ac89b1adf57f28f2f9d09af107ee8f0"  # of b"aaa"
 
 EVERY_NIGHT = ("--cron", "0 3 * * *", "--queue", "q", "--kind", "k", "--brief", "{}")
-ON_FILE = ("--output", "got")
+TO_FILE = ("--output", "got")
 # One run of each operation's command, in an order in which all succeed.
-STORY: tuple[tuple[str, tuple[str, ...]], ...] = (
+SCRIPT: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("define_queue", ("queues", "define", "q", "--backoff-base-seconds", "0", "--max-attempts", "1")),
     ("pause_queue", ("queues", "pause", "q")),
     ("resume_queue", ("queues", "resume", "q")),
@@ -96,12 +96,12 @@ STORY: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("feeds", ("feeds", "list")),
     ("poll_feed", ("feeds", "poll", "f")),
     ("put_blob", ("blobs", "put", "bytes")),
-    ("get_blob", ("blobs", "get", SHA256, *ON_FILE)),
+    ("get_blob", ("blobs", "get", SHA256, *TO_FILE)),
     ("blob_meta", ("blobs", "show", SHA256)),
     ("define_bucket", ("buckets", "define", "b", "--description", "d")),
     ("buckets", ("buckets", "list")),
     ("put_object", ("objects", "put", "b", "key", "bytes")),
-    ("get_object", ("objects", "get", "b", "key", "--range", "1-", *ON_FILE)),
+    ("get_object", ("objects", "get", "b", "key", "--range", "1-", *TO_FILE)),
     ("object_meta", ("objects", "show", "b", "key")),
     ("list_objects", ("objects", "list", "b")),
     ("object_history", ("objects", "history", "b", "key")),
@@ -142,7 +142,7 @@ FILES = {
     "writes.json": '[{"store": "s", "key": "other", "value": 1}]',
 }
 # Operations tested elsewhere: those that stream rows, and those that need an id that this script lacks.
-ELSEWHERE = {
+TESTED_ELSEWHERE = {
     "change",
     "export_entries",
     "import_entries",
@@ -153,44 +153,44 @@ ELSEWHERE = {
     "answer",
 }
 # Responses that can be one of several models, distinguished by their fields.
-READS_AS: dict[Any, list[Any]] = {Claimed: [ClaimAnswer], Submitted: [dict[str, list[Receipt]]]}
-BuiltinAnswer = list[tuple[str, str]]
+RESPONSE_MODELS: dict[Any, list[Any]] = {Claimed: [ClaimAnswer], Submitted: [dict[str, list[Receipt]]]}
+Outputs = list[tuple[str, str]]
 
 
 @pytest.fixture(scope="module")
-def outputs(tmp_path_factory: pytest.TempPathFactory) -> BuiltinAnswer:
+def outputs(tmp_path_factory: pytest.TempPathFactory) -> Outputs:
     """The output of each command in the script, with its operation."""
     home: Path = tmp_path_factory.mktemp("story")
     for name, text in FILES.items():
         (home / name).write_text(text)
     env = {"TESSERA_STORE": str(home / "store.db"), "TESSERA_KEY": ""}
     found = []
-    for verb, words in STORY:
+    for operation, words in SCRIPT:
         args = [str(home / word) if word in FILES or word == "got" else word for word in words]
         result = CliRunner().invoke(main, [*args, "--json"], env=env, prog_name="tessera")
         assert result.exit_code == 0, (words, result.output)
-        found.append((verb, result.stdout))
+        found.append((operation, result.stdout))
     return found
 
 
-@pytest.mark.parametrize("place", range(len(STORY)), ids=lambda place: " ".join(STORY[place][1][:3]))
-def test_json_matches_the_http_response(outputs: BuiltinAnswer, place: int) -> None:
+@pytest.mark.parametrize("index", range(len(SCRIPT)), ids=lambda index: " ".join(SCRIPT[index][1][:3]))
+def test_json_matches_the_http_response(outputs: Outputs, index: int) -> None:
     """A command prints one JSON value with exactly the fields of the HTTP response."""
-    verb, text = outputs[place]
-    printed, row = json.loads(text), SURFACE[verb]
+    operation, text = outputs[index]
+    printed, row = json.loads(text), SURFACE[operation]
     if row.answer is Content:  # for bytes, the metadata that HTTP sends in headers
         assert printed.keys() == set(Content.__struct_fields__) - {"pieces"}
         return
-    kinds = READS_AS.get(row.answer, [row.answer, *row.answer.__subclasses__()])
-    forms = [_form(text, kind) for kind in kinds]
-    if verb == "issue_key":  # the grant's fields are repeated at the top level for scripts
+    kinds = RESPONSE_MODELS.get(row.answer, [row.answer, *row.answer.__subclasses__()])
+    forms = [_round_trip(text, kind) for kind in kinds]
+    if operation == "issue_key":  # the grant's fields are repeated at the top level for scripts
         grant = printed["grant"]
         names = ("key_id", "name", "queues", "kinds", "effect_classes", "scopes", "expires_at")
         assert {name: printed.pop(name) for name in names} == {name: grant[name] for name in names}
     assert printed in forms
 
 
-def _form(text: str, kind: Any) -> object:
+def _round_trip(text: str, kind: Any) -> object:
     """Decode a document as the model and encode it again. Return None if it does not fit."""
     try:
         return json.loads(msgspec.json.encode(msgspec.json.decode(text, type=kind)))
@@ -200,4 +200,4 @@ def _form(text: str, kind: Any) -> object:
 
 def test_every_operation_is_covered() -> None:
     """The script covers every operation with a command, apart from the listed exceptions."""
-    assert {verb for verb, _ in STORY} | ELSEWHERE == SURFACE.keys()
+    assert {operation for operation, _ in SCRIPT} | TESTED_ELSEWHERE == SURFACE.keys()

@@ -23,7 +23,7 @@ def test_claim_prints_the_lease_as_json(cli, enqueue) -> None:
     assert (lease["brief"], lease["children"], lease["inputs"]) == ({"n": 1}, [], [])
 
 
-def test_claim_for_people_says_what_to_do_next(cli, enqueue) -> None:
+def test_claim_prints_the_next_commands(cli, enqueue) -> None:
     """A lease shows its brief and the commands that end it."""
     task_id = enqueue(brief={"aim": "bread"})
 
@@ -33,7 +33,7 @@ def test_claim_for_people_says_what_to_do_next(cli, enqueue) -> None:
     assert f"tessera submit {task_id} 1 OUTPUT" in text
 
 
-def test_an_empty_claim_is_no_failure(cli) -> None:
+def test_empty_claim_exits_0(cli) -> None:
     """An empty claim exits with 0 and says when to retry, in JSON and as text."""
     empty = cli.json("claim", "q", "--worker", "w1")
 
@@ -44,7 +44,7 @@ def test_an_empty_claim_is_no_failure(cli) -> None:
 
 
 def test_claim_filters(cli, enqueue) -> None:
-    """Kinds and effect classes narrow a claim."""
+    """`--kind` and `--effect` restrict which tasks are claimed."""
     enqueue(kind="a")
     wanted = enqueue(kind="b", effect_class="write-internal")
 
@@ -62,13 +62,13 @@ def test_claim_waits_for_a_task(cli, enqueue) -> None:
     assert cli.json("claim", "q", "--worker", "w", "--wait", "20")["task_id"] == task_id
 
 
-def test_claim_waits_no_longer_than_asked(cli) -> None:
+def test_claim_wait_times_out(cli) -> None:
     """`--wait` ends with an empty result, and more than 30 seconds is a usage error."""
     assert cli.json("claim", "q", "--worker", "w", "--wait", "0.1")["lease"] is None
     cli("claim", "q", "--worker", "w", "--wait", "31", code=2)
 
 
-def test_claim_again_under_the_same_key(cli, enqueue) -> None:
+def test_claim_is_idempotent(cli, enqueue) -> None:
     """Repeating an idempotency key returns the same lease instead of claiming a second task."""
     enqueue(), enqueue()
     claim = ("claim", "q", "--worker", "w", "--idempotency-key", "once")
@@ -83,7 +83,7 @@ def test_heartbeat(cli, leased) -> None:
     assert cli("heartbeat", leased, "2", code=1).stderr.startswith("error: stale_lease: ")
 
 
-def test_submit_derives_its_key(cli, leased) -> None:
+def test_submit_derives_an_idempotency_key(cli, leased) -> None:
     """The idempotency key defaults to TASK:TOKEN, so repeating the command is a replay."""
     first = cli.json("submit", leased, "1", '{"n": 1}')
 
@@ -92,8 +92,8 @@ def test_submit_derives_its_key(cli, leased) -> None:
     assert "nothing new was stored" in cli("submit", leased, "1", "null").stdout
 
 
-def test_submit_under_a_key_of_ones_own(cli, leased) -> None:
-    """A given idempotency key is used; null is an output like any other."""
+def test_submit_accepts_an_idempotency_key(cli, leased) -> None:
+    """`--idempotency-key` overrides the default key, and null is a valid output."""
     assert cli.json("submit", leased, "1", "null", "--idempotency-key", "mine")["idempotency_key"] == "mine"
 
 
@@ -104,7 +104,7 @@ def test_submit_of_a_failure(cli, leased) -> None:
 
 
 @pytest.mark.parametrize("rest", [[], ["null", "--error", "boom"], ["{"], ["null", "--failed", "more"]])
-def test_submit_used_wrongly(cli, leased, rest) -> None:
+def test_invalid_submit_arguments_are_usage_errors(cli, leased, rest) -> None:
     """A success without output, `--error` without `--failed` and invalid JSON are usage errors."""
     cli("submit", leased, "1", *rest, code=2)
     assert cli.json("tasks", "results", leased) == {"results": []}
@@ -116,7 +116,7 @@ def test_error_option_requires_failed(cli, leased) -> None:
 
 
 def test_split(cli, leased) -> None:
-    """Children come back as ids, in order; the parent waits and shows them."""
+    """`split` returns the children's ids. The parent then waits for them and lists them."""
     children = cli.json("split", leased, "1", '[{"brief": {}}, {"brief": {}, "after": [0]}]')["children"]
 
     shown = cli("tasks", "show", leased).stdout
@@ -127,13 +127,13 @@ def test_split(cli, leased) -> None:
 
 
 def test_split_prints_ids_line_by_line(cli, leased) -> None:
-    """Without `--json` the children's ids are lines, ready for a shell loop."""
+    """Without `--json`, each child's id is printed on its own line."""
     lines = cli("split", leased, "1", "-", input='[{"brief": {}}]').stdout.splitlines()
 
     assert cli.json("tasks", "show", lines[0])["parent_id"] == leased
 
 
-def test_split_into_something_else_than_a_list(cli, leased) -> None:
+def test_split_requires_a_json_list(cli, leased) -> None:
     """Children that are not a JSON list are a usage error."""
     assert "'CHILDREN': not a JSON list" in cli("split", leased, "1", "{}", code=2).stderr
 
@@ -159,7 +159,7 @@ def test_park_and_resume(cli, leased) -> None:
 
 
 def test_resume_with_null(cli, store, leased) -> None:
-    """Null is an input like any other."""
+    """Null is a valid input."""
     store.park(leased, 1, "why")
 
     assert cli.json("resume", leased, "null")["state"] == "ready"

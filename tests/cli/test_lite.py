@@ -24,9 +24,9 @@ def defined(cli) -> list[str]:
     return [cli(*command).stdout for command in DEFINE]
 
 
-def test_definitions_say_what_there_is_now(cli, defined) -> None:
-    """Each definition prints what it made, and showing the workspace prints all of it."""
-    for words, said in zip(
+def test_define_commands_print_their_definitions(cli, defined) -> None:
+    """Each `define` command prints its definition, and `workspace show` prints all of them."""
+    for words, stdout in zip(
         [
             ["drafts"],
             ["ws_a", "Acme"],
@@ -37,27 +37,42 @@ def test_definitions_say_what_there_is_now(cli, defined) -> None:
         defined,
         strict=True,
     ):
-        assert all(word in said for word in words)
+        assert all(word in stdout for word in words)
     view = cli.json("lite", "workspace", "show", "ws_a")
     assert (view["queues"], view["roles"][0]["lease_seconds"]) == (["drafts"], 60)
     assert (view["agents"][0]["capabilities"], view["agents"][0]["active"]) == (["tea"], True)
     shown = cli("lite", "workspace", "show", "ws_a").stdout
     assert all(word in shown for word in ("Acme", "role_w", "drafts", "agt_ann"))
     assert "ws_a" in cli("lite", "workspace", "list").stdout
-    far = ("lite", "role", "define", "role_b", "--workspace", "ws_a", "--name", "B", "--topic", "0.0.77")
-    assert "TESSERA_LITE_LOG=hedera" in cli(*far, code=1).stderr
+    remote_role = (
+        "lite",
+        "role",
+        "define",
+        "role_b",
+        "--workspace",
+        "ws_a",
+        "--name",
+        "B",
+        "--topic",
+        "0.0.77",
+    )
+    assert "TESSERA_LITE_LOG=hedera" in cli(*remote_role, code=1).stderr
     cli.env["TESSERA_LITE_LOG"] = "hedera"
-    role = cli.json(*far, "--account", "0.0.7", "--account", "0.0.2")
+    role = cli.json(*remote_role, "--account", "0.0.7", "--account", "0.0.2")
     assert (role["topic_id"], role["accounts"], role["lease_seconds"]) == (
         "0.0.77",
         ["0.0.2", "0.0.7"],
         None,
     )
-    off = cli.json("lite", "agent", "define", "agt_ann", "--workspace", "ws_a", "--inactive")
-    assert (off["active"], off["role_ids"], off["capabilities"]) == (False, ["role_w"], ["tea"])
+    inactive = cli.json("lite", "agent", "define", "agt_ann", "--workspace", "ws_a", "--inactive")
+    assert (inactive["active"], inactive["role_ids"], inactive["capabilities"]) == (
+        False,
+        ["role_w"],
+        ["tea"],
+    )
 
 
-def test_an_empty_store_says_how_to_begin(cli) -> None:
+def test_empty_lists_print_a_message(cli) -> None:
     """Empty lists print a message."""
     assert "tessera lite workspace define" in cli("lite", "workspace", "list").stdout
     assert cli("lite", "claims").stdout.strip() == "No claims found."
@@ -67,10 +82,10 @@ def test_a_claim_is_won_and_listed(cli, defined) -> None:
     """claim-next prints the task, lease, proof and submit command, and `claims` lists the claim."""
     assert cli(*TASK).stdout.strip() == "task_1"
     assert "tessera lite claim-next drafts --agent" in cli("tasks", "show", "task_1").stdout
-    answer = cli.json(
+    response = cli.json(
         "lite", "claim-next", "drafts", *CLAIM, "once", "--role", "role_w", "--lease-seconds", "9"
     )
-    assert (answer["status"], answer["task_id"], answer["input"]) == ("claimed", "task_1", {"a": [1]})
+    assert (response["status"], response["task_id"], response["input"]) == ("claimed", "task_1", {"a": [1]})
     shown = cli(
         "lite", "claim-next", "drafts", *CLAIM, "once", "--role", "role_w", "--lease-seconds", "9"
     ).stdout
@@ -78,19 +93,19 @@ def test_a_claim_is_won_and_listed(cli, defined) -> None:
         word in shown for word in ("task_1: claimed", "token 1", "verified", "tessera submit task_1 1")
     )
     (claim,) = cli.json("lite", "claims", "--state", "claimed", "--workspace", "ws_a")["claims"]
-    assert (claim["claim_id"], claim["lease_seconds"]) == (answer["claim_id"], 9)
+    assert (claim["claim_id"], claim["lease_seconds"]) == (response["claim_id"], 9)
     listed = cli("lite", "claims", "--topic", claim["topic_id"], "--limit", "1").stdout
     assert all(word in listed for word in (claim["claim_id"], "claimed", "verified"))
     assert "task_1 is not available" in cli("lite", "claim", "task_1", *CLAIM, "two").stdout
 
 
-def test_answers_without_a_task(cli, defined) -> None:
-    """An empty queue and a rejection are both reported in words, but only a rejection exits 1."""
+def test_empty_and_rejected_claims_are_reported(cli, defined) -> None:
+    """An empty queue and a rejection both print a message, but only a rejection exits 1."""
     assert "No tasks for agt_ann in drafts. Try again in 30 s." in cli(
         "lite", "claim-next", "drafts", *CLAIM, "once"
     ).stdout.replace("\n", " ")
-    said = cli("lite", "claim-next", "no", *CLAIM, "once", code=1).stdout
-    assert "Rejected: queue_not_found. Retrying will not help." in said
+    stdout = cli("lite", "claim-next", "no", *CLAIM, "once", code=1).stdout
+    assert "Rejected: queue_not_found. Retrying will not help." in stdout
     assert cli.json("lite", "claim-next", "no", *CLAIM, "once", code=1)["reason"] == "queue_not_found"
     cli(*TASK)
     cli("lite", "agent", "define", "agt_ann", "--workspace", "ws_a", "--inactive")
@@ -98,8 +113,8 @@ def test_answers_without_a_task(cli, defined) -> None:
     assert cli("lite", "recover").stdout.startswith("0 claimed, 0 missed, 0 void")
 
 
-def test_a_key_of_a_workspace(cli, defined, tmp_path) -> None:
-    """`keys issue --workspace` makes an agent's key, with which the commands see the workspace alone."""
+def test_workspace_key_sees_only_its_workspace(cli, defined, tmp_path) -> None:
+    """`keys issue --workspace` issues an agent key that can access only that workspace."""
     issued = cli.json("keys", "issue", "--scope", "agent:runtime", "--workspace", "ws_a")
     (tmp_path / "key").write_text(issued["key"])
     cli(*TASK)

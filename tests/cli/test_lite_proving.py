@@ -32,8 +32,8 @@ def test_verify(cli: Any, topic: str, unreachable_url: str) -> None:
 
     assert shown.splitlines()[-1] == "All claims match the log."
     assert topic in shown
-    answer = cli.json("lite", "verify", "--topic", topic)
-    assert (answer["ok"], answer["topics"][0]["claims"]) == (True, 3)
+    report = cli.json("lite", "verify", "--topic", topic)
+    assert (report["ok"], report["topics"][0]["claims"]) == (True, 3)
     assert "not_found" in cli("lite", "verify", "--topic", "0.0.1", code=1).stderr
     cli.env["TESSERA_LITE_LOG"] = "hedera"
     cli("lite", "role", "define", "role_far", "--workspace", "ws_a", "--name", "F", "--topic", "0.0.77")
@@ -42,8 +42,8 @@ def test_verify(cli: Any, topic: str, unreachable_url: str) -> None:
     assert "unavailable" in cli("lite", "verify", "--mirror", unreachable_url, code=1).stderr
 
 
-def test_verify_finds(cli: Any, topic: str, url: str) -> None:
-    """A changed row exits 1 and is named, in words and in JSON."""
+def test_verify_detects_a_tampered_row(cli: Any, topic: str, url: str) -> None:
+    """Verification exits 1 and names the tampered row, in text and in JSON."""
     with closing(apsw.Connection(url)) as file:
         file.execute("update topic_messages set payer = '0.0.7' where sequence_number = 2")
     shown = cli("lite", "verify", code=1).stdout
@@ -54,7 +54,7 @@ def test_verify_finds(cli: Any, topic: str, url: str) -> None:
 
 
 @pytest.mark.parametrize(("language", "runs"), [("python", [sys.executable, "-I"]), ("javascript", ["node"])])
-def test_a_third_party_checks_it(
+def test_standalone_verifier_checks_an_export(
     cli: Any, topic: str, store: Tessera, tmp_path: Path, language: str, runs: list[str]
 ) -> None:
     """The exported script, rows, claims and secret are enough to find the winners and detect tampering."""
@@ -66,11 +66,11 @@ def test_a_third_party_checks_it(
     payer = store.topic_messages(ROLE).messages[0].payer_account_id
     command = [*runs, str(program), "rows", "--payer", payer, "--claims", "claims", "--secret", "secret"]
 
-    def said() -> tuple[int, list[str]]:
+    def run_verifier() -> tuple[int, list[str]]:
         ran = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, timeout=60, check=False)
         return ran.returncode, ran.stdout.splitlines()
 
-    code, lines = said()
+    code, lines = run_verifier()
     assert (code, lines[0]) == (0, "3 rows, hash chain intact")
     assert [line.partition(" won ")[2] for line in lines[2:5]] == [
         f"task t_{number} under token 1 for agt_ann" for number in range(3)
@@ -81,10 +81,13 @@ def test_a_third_party_checks_it(
     row = json.loads(rows[1])
     row["message"] = json.loads(rows[0])["message"]
     (tmp_path / "rows").write_text("\n".join([rows[0], json.dumps(row), rows[2]]))
-    assert said() == (1, ["FAILED row 2: its running hash does not match its content and the previous row"])
+    assert run_verifier() == (
+        1,
+        ["FAILED row 2: its running hash does not match its content and the previous row"],
+    )
 
 
-def test_export_goes_on(cli: Any, topic: str) -> None:
+def test_export_continues_after_a_sequence_number(cli: Any, topic: str) -> None:
     """An export can start after a sequence number, and can select a role by workspace."""
     lines = cli("lite", "export", ROLE, "--after", "1").stdout.splitlines()
 
@@ -93,7 +96,9 @@ def test_export_goes_on(cli: Any, topic: str) -> None:
     assert "not_found" in cli("lite", "export", "role_none", code=1).stderr
 
 
-def test_export_is_whole(cli: Any, topic: str, store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_export_includes_every_page(
+    cli: Any, topic: str, store: Tessera, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Exports follow pagination to the end and include only the given topic's claims."""
     furnish(store, "ws_b", "letters")
     put(store, "ws_b", "letters")

@@ -35,10 +35,10 @@ def numbers(store) -> list[int]:
 
 def test_a_long_file_is_stored_in_batches(cli, store) -> None:
     """Every task is stored once, in the order of the file, and its id is printed."""
-    answer = cli("enqueue-batch", "-", input="".join(lines()))
+    result = cli("enqueue-batch", "-", input="".join(lines()))
 
     assert numbers(store) == list(range(LINES))
-    assert answer.stdout.split() == sorted(set(answer.stdout.split()))
+    assert result.stdout.split() == sorted(set(result.stdout.split()))
     assert len(cli.json("enqueue-batch", "-", input="".join(lines()))["task_ids"]) == LINES
 
 
@@ -53,12 +53,14 @@ def test_an_interrupted_run_resumes_without_duplicates(cli, store, broken, code,
     """An interrupted run prints how to resume. Resuming creates no duplicates, even without the count."""
     given = list(lines())
 
-    cut = cli("enqueue-batch", "-", input="".join([*given[:2_100], broken, *given[2_100:]]), code=code)
+    interrupted = cli(
+        "enqueue-batch", "-", input="".join([*given[:2_100], broken, *given[2_100:]]), code=code
+    )
 
-    assert why in " ".join(cut.stderr.split())
-    assert "2,000 tasks are stored, up to line 2000." in cut.stderr
-    assert len(cut.stdout.split()) == 2_000
-    mark = re.search(r"--continue (t_\w+:2000)", cut.stderr)[1]
+    assert why in " ".join(interrupted.stderr.split())
+    assert "2,000 tasks are stored, up to line 2000." in interrupted.stderr
+    assert len(interrupted.stdout.split()) == 2_000
+    mark = re.search(r"--continue (t_\w+:2000)", interrupted.stderr)[1]
     assert len(cli("enqueue-batch", "-", "--continue", mark, input="".join(given)).stdout.split()) == 500
     assert numbers(store) == list(range(LINES))
     cli("enqueue-batch", "-", "--continue", mark.partition(":")[0], input="".join(given))
@@ -71,13 +73,13 @@ def test_a_duplicate_id_is_reported_with_its_line(cli) -> None:
     warning.
     """
     given = [next(lines(task_id="a")), *lines(2), next(lines(task_id="a", brief={"n": "other"}))]
-    refused = cli("enqueue-batch", "-", input="".join(given), code=1).stderr
+    rejected = cli("enqueue-batch", "-", input="".join(given), code=1).stderr
 
-    assert "tasks[3]: task_id: tasks[0] has the same id but a different brief" in refused
-    assert "(tasks[3] is in line 4, tasks[0] is in line 1)" in refused
+    assert "tasks[3]: task_id: tasks[0] has the same id but a different brief" in rejected
+    assert "(tasks[3] is in line 4, tasks[0] is in line 1)" in rejected
     cli("enqueue-batch", "-", input=given[0])
-    told = cli("enqueue-batch", "-", input="".join(given[1:]))
-    assert told.stderr == "warning: a (line 3) already exists and keeps its original brief\n"
+    warned = cli("enqueue-batch", "-", input="".join(given[1:]))
+    assert warned.stderr == "warning: a (line 3) already exists and keeps its original brief\n"
 
 
 def test_a_long_file_shows_a_progress_bar(url, store, tmp_path) -> None:
@@ -94,8 +96,8 @@ def test_a_long_file_shows_a_progress_bar(url, store, tmp_path) -> None:
             cwd=tmp_path,
             env={**os.environ, "TESSERA_STORE": url, "COLUMNS": "100", "TERM": "xterm"},
         )
-        said = os.read(ours, 65_536).decode()
+        progress = os.read(ours, 65_536).decode()
     os.close(ours)
 
     assert len(ran.stdout.split()) == LINES
-    assert "2,500 tasks" in said
+    assert "2,500 tasks" in progress

@@ -22,7 +22,7 @@ from tests.cli.conftest import Cli
 from tests.service.running import serving
 
 TESSERA = [sys.executable, "-m", "tessera.cli.main"]
-MINE = '# mine\nmodel = "x" # stays\n\n[mcp_servers.other]\ncommand = "y"\n'
+USER_CONFIG = '# mine\nmodel = "x" # stays\n\n[mcp_servers.other]\ncommand = "y"\n'
 
 
 @pytest.fixture
@@ -31,20 +31,20 @@ def cli(tmp_path: Path) -> Cli:
     return Cli(str(tmp_path / "store.db"))
 
 
-def test_claudes_file_goes_in_and_out(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
+def test_install_and_remove_for_claude_code(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
     """The entry is previewed, confirmed, written once without a key, and removed without a trace."""
     path = tmp_path / ".mcp.json"
     before = '{\n  "mcpServers": {"other": {"command": "y"}}\n}'
     path.write_text(before)
     path.chmod(0o640)
     words = ("mcp", "install", "claude", "--settings", str(path), "--store", unreachable_url)
-    asked = cli(*words, input="n\n", code=1)
-    assert '"tessera": {' in asked.stderr
+    declined = cli(*words, input="n\n", code=1)
+    assert '"tessera": {' in declined.stderr
     assert path.read_text() == before
     cli(*words, input="y\n")
-    made = json.loads(path.read_text())["mcpServers"]["tessera"]
-    assert made["args"] == ["mcp", "stdio", "--short", "--store", unreachable_url]
-    assert made["env"] == {"TESSERA_KEY": "${TESSERA_KEY:-}"}  # expands to empty if the variable is unset
+    entry = json.loads(path.read_text())["mcpServers"]["tessera"]
+    assert entry["args"] == ["mcp", "stdio", "--short", "--store", unreachable_url]
+    assert entry["env"] == {"TESSERA_KEY": "${TESSERA_KEY:-}"}  # expands to empty if the variable is unset
     assert path.stat().st_mode & 0o777 == 0o640
     assert "nothing to change" in cli(*words).stdout
     cli(*words, "--remove", "--yes")
@@ -64,19 +64,19 @@ def test_install_without_a_terminal_suggests_yes(cli: Cli, tmp_path: Path, optio
     assert not path.exists()
 
 
-def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
+def test_install_and_remove_for_codex(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
     """A service is configured by URL and a file by command. Comments survive installation and removal."""
     path = tmp_path / "config.toml"
-    path.write_text(MINE)
+    path.write_text(USER_CONFIG)
     words = ("mcp", "install", "codex", "--settings", str(path), "--yes")
     cli(*words, "--store", unreachable_url)
-    assert path.read_text().startswith(MINE)
-    made = tomllib.loads(path.read_text())["mcp_servers"]
-    assert (made["tessera"]["url"], made["other"]) == (f"{unreachable_url}/mcp/short", {"command": "y"})
-    assert made["tessera"]["bearer_token_env_var"] == "TESSERA_KEY"
+    assert path.read_text().startswith(USER_CONFIG)
+    entry = tomllib.loads(path.read_text())["mcp_servers"]
+    assert (entry["tessera"]["url"], entry["other"]) == (f"{unreachable_url}/mcp/short", {"command": "y"})
+    assert entry["tessera"]["bearer_token_env_var"] == "TESSERA_KEY"
     cli(*words, "--store", str(tmp_path / "a.db"), "--key-file", str(path))
-    made = tomllib.loads(path.read_text())["mcp_servers"]["tessera"]
-    assert made["args"] == [
+    entry = tomllib.loads(path.read_text())["mcp_servers"]["tessera"]
+    assert entry["args"] == [
         "mcp",
         "stdio",
         "--short",
@@ -85,14 +85,12 @@ def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, unreachable_url: 
         "--key-file",
         str(path),
     ]
-    assert made["startup_timeout_sec"] > 10  # Codex's default, after which it drops the tools
+    assert entry["startup_timeout_sec"] > 10  # Codex's default, after which it drops the tools
     cli(*words, "--remove")
-    assert path.read_text() == MINE
+    assert path.read_text() == USER_CONFIG
 
 
-def test_an_entry_that_would_give_no_tools_is_written_with_a_warning(
-    cli: Cli, tmp_path: Path, unreachable_url: str
-) -> None:
+def test_install_warns_if_the_store_is_unusable(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:
     """The store and key are checked after installation, and a warning explains how to fix a problem."""
     words = ("mcp", "install", "codex", "--settings", str(tmp_path / "config.toml"), "--yes", "--store")
     with serving(tmp_path) as service:
@@ -112,7 +110,7 @@ def test_an_entry_that_would_give_no_tools_is_written_with_a_warning(
     assert (tmp_path / "config.toml").exists()
 
 
-def test_files_are_made_where_clients_look(tmp_path: Path) -> None:
+def test_install_uses_the_default_config_paths(tmp_path: Path) -> None:
     """By default, Claude Code's file is `./.mcp.json` and Codex's is in CODEX_HOME."""
     env = {**os.environ, "CODEX_HOME": str(tmp_path / "codex")}
     for client in ("claude", "codex"):
@@ -123,8 +121,8 @@ def test_files_are_made_where_clients_look(tmp_path: Path) -> None:
             check=True,
             capture_output=True,
         )
-    made = json.loads((tmp_path / ".mcp.json").read_text())["mcpServers"]["tessera"]
-    assert made["args"] == ["mcp", "stdio", "--short", "--store", str(tmp_path / "tessera.db")]
+    entry = json.loads((tmp_path / ".mcp.json").read_text())["mcpServers"]["tessera"]
+    assert entry["args"] == ["mcp", "stdio", "--short", "--store", str(tmp_path / "tessera.db")]
     assert tomllib.loads((tmp_path / "codex" / "config.toml").read_text())["mcp_servers"]["tessera"]
     assert (tmp_path / ".mcp.json").stat().st_mode & 0o777 == 0o600
 
@@ -138,12 +136,12 @@ def test_files_are_made_where_clients_look(tmp_path: Path) -> None:
         ("codex", "[a"), ("codex", "mcp_servers = 1"), ("codex", 'mcp_servers = {tessera = {command = "x"}}'),
     ],
 )  # fmt: skip
-def test_files_that_are_not_understood_stay(cli: Cli, tmp_path: Path, client: str, content: str) -> None:
+def test_unrecognized_config_is_left_unchanged(cli: Cli, tmp_path: Path, client: str, content: str) -> None:
     """A file with an unexpected structure is rejected and left unchanged."""
     path = tmp_path / "file"
     path.write_text(content, encoding="latin-1")
-    refused = cli("mcp", "install", client, "--settings", str(path), "--yes", code=1)
-    assert "invalid_request" in refused.stderr
+    rejected = cli("mcp", "install", client, "--settings", str(path), "--yes", code=1)
+    assert "invalid_request" in rejected.stderr
     assert path.read_text(encoding="latin-1") == content
     cli("mcp", "install", client, "--settings", str(tmp_path / "new"), "--name", "a.b", "--yes", code=1)
     assert not (tmp_path / "new").exists()
@@ -170,7 +168,7 @@ def test_removal_leaves_the_file_as_it_was(cli: Cli, tmp_path: Path, client: str
 
 
 @pytest.mark.parametrize("client", ["claude", "codex"])
-def test_removal_takes_a_file_along_that_held_nothing_else(cli: Cli, tmp_path: Path, client: str) -> None:
+def test_removal_deletes_an_otherwise_empty_config(cli: Cli, tmp_path: Path, client: str) -> None:
     """A file created by the installation is deleted on removal."""
     words = ("mcp", "install", client, "--settings", str(tmp_path / "file"), "--yes")
     cli(*words)
@@ -178,7 +176,7 @@ def test_removal_takes_a_file_along_that_held_nothing_else(cli: Cli, tmp_path: P
     assert not (tmp_path / "file").exists()
 
 
-def test_a_blank_file_holds_no_servers(cli: Cli, tmp_path: Path) -> None:
+def test_blank_config_is_treated_as_empty(cli: Cli, tmp_path: Path) -> None:
     """A file that contains only a newline is treated as empty."""
     path = tmp_path / "file"
     path.write_text("\n")
@@ -186,9 +184,9 @@ def test_a_blank_file_holds_no_servers(cli: Cli, tmp_path: Path) -> None:
     assert "tessera" in json.loads(path.read_text())["mcpServers"]
 
 
-@pytest.mark.parametrize("door", ["file", "key", "service"])
+@pytest.mark.parametrize("backend", ["file", "key", "service"])
 @pytest.mark.parametrize("mode", ["legacy", "auto"])
-def test_tools_over_stdio(tmp_path: Path, door: str, mode: str) -> None:
+def test_tools_over_stdio(tmp_path: Path, backend: str, mode: str) -> None:
     """The official client can claim, get an error and submit, on a file (with or without a key) and a
     service.
     """
@@ -200,7 +198,7 @@ def test_tools_over_stdio(tmp_path: Path, door: str, mode: str) -> None:
             "file": ["--store", str(service.store)],
             "key": ["--store", str(service.store), "--key-file", str(tmp_path / "key")],
             "service": ["--store", f"http://127.0.0.1:{service.port}"],
-        }[door]
+        }[backend]
         command, *rest = [*TESSERA, "mcp", "stdio", *words]
         env = {**os.environ, "TESSERA_KEY": key}
 
@@ -208,15 +206,15 @@ def test_tools_over_stdio(tmp_path: Path, door: str, mode: str) -> None:
             server = stdio_client(StdioServerParameters(command=command, args=rest, env=env))
             async with Client(server, mode=mode) as client:
                 given = {"queue": "q", "worker": "w"}
-                refused = await client.call_tool("claim", {**given, "more": 1})
+                rejected = await client.call_tool("claim", {**given, "more": 1})
                 lease = (await client.call_tool("claim", given)).structured_content["lease"]
                 ended = {"task_id": task_id, "fencing_token": lease["fencing_token"], "idempotency_key": "k"}
                 done = await client.call_tool("submit", {**ended, "output": [1]})
                 empty = await client.call_tool("claim", {**given, "wait_seconds": 0.2})
-                return refused, lease, done, empty
+                return rejected, lease, done, empty
 
-        refused, lease, done, empty = asyncio.run(session())
-        assert json.loads(refused.content[0].text)["code"] == "invalid_request"
+        rejected, lease, done, empty = asyncio.run(session())
+        assert json.loads(rejected.content[0].text)["code"] == "invalid_request"
         assert lease["task_id"] == task_id
         assert (done.structured_content["state"], done.is_error) == ("done", False)
         assert empty.structured_content["lease"] is None
@@ -224,7 +222,7 @@ def test_tools_over_stdio(tmp_path: Path, door: str, mode: str) -> None:
         assert [result.output for result in store.results(task_id)] == [[1]]
 
 
-def test_a_client_need_not_wait_for_the_store(tmp_path: Path) -> None:
+def test_handshake_does_not_load_the_store(tmp_path: Path) -> None:
     """`initialize` and `tools/list` do not import the store, the client, any operation or the MCP SDK.
 
     Agents drop a server that takes seconds to start.
@@ -237,7 +235,7 @@ def test_a_client_need_not_wait_for_the_store(tmp_path: Path) -> None:
     words = [*TESSERA, "mcp", "stdio", "--store", str(tmp_path / "none.db")]
     command = [words[0], "-X", "importtime", *words[1:]]
     ran = subprocess.run(command, input=lines, capture_output=True, text=True, check=True)
-    results = {answer["id"]: answer["result"] for answer in map(json.loads, ran.stdout.splitlines())}
+    results = {response["id"]: response["result"] for response in map(json.loads, ran.stdout.splitlines())}
     assert results[1]["serverInfo"]["name"] == "tessera"
     assert len(results[2]["tools"]) == 7
     loaded = {line.rpartition("|")[2].strip() for line in ran.stderr.splitlines()}
@@ -254,24 +252,24 @@ def test_a_client_need_not_wait_for_the_store(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("key", ["", "${TESSERA_KEY}"])
-def test_a_key_that_is_not_set(tmp_path: Path, key: str) -> None:
+def test_missing_key_error_names_the_variable(tmp_path: Path, key: str) -> None:
     """With no key, or an unexpanded placeholder, a tool's error names the variable to set."""
     with serving(tmp_path) as service:
         url = f"http://127.0.0.1:{service.port}"
-        result = asyncio.run(_called(["--store", url, "--short"], {"TESSERA_KEY": key}, "queues", {}))
+        result = asyncio.run(_call_tool(["--store", url, "--short"], {"TESSERA_KEY": key}, "queues", {}))
     problem = json.loads(result.content[0].text)
     assert "TESSERA_KEY" in problem["detail"]
     assert "TESSERA_KEY" in problem["next"]
 
 
-@pytest.mark.parametrize("door", ["file", "service"])
-def test_the_short_form_over_stdio(tmp_path: Path, door: str) -> None:
+@pytest.mark.parametrize("backend", ["file", "service"])
+def test_compact_tools_over_stdio(tmp_path: Path, backend: str) -> None:
     """The compact tools work over stdio, including backlog counts and reading large parts."""
     with serving(tmp_path) as service:
         service.queue("q")
-        url = str(service.store) if door == "file" else f"http://127.0.0.1:{service.port}"
+        url = str(service.store) if backend == "file" else f"http://127.0.0.1:{service.port}"
         words, env = ["--store", url, "--short"], {"TESSERA_KEY": service.admin}
-        empty = asyncio.run(_called(words, env, "claim", {"queue": "q", "worker": "w"}))
+        empty = asyncio.run(_call_tool(words, env, "claim", {"queue": "q", "worker": "w"}))
         assert empty.structured_content == {
             "lease": None,
             "retry_after_seconds": 30,
@@ -280,22 +278,22 @@ def test_the_short_form_over_stdio(tmp_path: Path, door: str) -> None:
             "parked": 0,
         }
         service.enqueue("q", brief={"long": "x" * 20_000})
-        claimed = asyncio.run(_called(words, env, "claim", {"queue": "q", "worker": "w"}))
+        claimed = asyncio.run(_call_tool(words, env, "claim", {"queue": "q", "worker": "w"}))
         lease = claimed.structured_content["lease"]
         held = {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"]}
-        piece = asyncio.run(_called(words, env, "read", {**held, "part": "brief", "first": 19_000}))
+        piece = asyncio.run(_call_tool(words, env, "read", {**held, "part": "brief", "first": 19_000}))
         assert piece.content[0].text.endswith('xxx"}')
 
 
-@pytest.mark.parametrize("door", ["file", "service"])
-def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, door: str) -> None:
+@pytest.mark.parametrize("backend", ["file", "service"])
+def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, backend: str) -> None:
     """A waiting claim ends when it is cancelled or stdin closes, and leases nothing afterwards.
 
     A cancelled request gets no response.
     """
     with serving(tmp_path) as service, ExitStack() as stack:
         service.queue("q")
-        url = str(service.store) if door == "file" else f"http://127.0.0.1:{service.port}"
+        url = str(service.store) if backend == "file" else f"http://127.0.0.1:{service.port}"
         bridge = stack.enter_context(
             subprocess.Popen(
                 [*TESSERA, "mcp", "stdio", "--store", url],
@@ -329,7 +327,7 @@ def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, door: str) 
         assert service.get("/v1/counts").json["queues"]["q"]["ready"] == 1
 
 
-async def _called(words: list[str], env: dict[str, str], tool: str, given: dict[str, Any]) -> Any:
+async def _call_tool(words: list[str], env: dict[str, str], tool: str, given: dict[str, Any]) -> Any:
     """Call one tool over stdio and return its result."""
     command, *rest = [*TESSERA, "mcp", "stdio", *words]
     server = stdio_client(StdioServerParameters(command=command, args=rest, env={**os.environ, **env}))

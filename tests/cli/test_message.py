@@ -1,4 +1,4 @@
-"""`tessera message`: what it prints, what it asks for, how it ends."""
+"""The output, prompts and exit codes of `tessera message`."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from tessera.cli.main import main
 FILENAME = r"\d{13}-[0-9a-z]{6}\.md"
 
 
-class Message:
-    """`tessera message` on one catalog."""
+class MessageCli:
+    """Runs `tessera message` against one catalog."""
 
     def __init__(self, catalog: Path) -> None:
         self.catalog = catalog
         self.env = {**os.environ, "TESSERA_CATALOG": str(catalog), "COLUMNS": "100"}
 
     def __call__(self, *args: str, code: int = 0, input: str | bytes | None = None, **env: str) -> Result:
-        """Run a command that must end with this exit code."""
+        """Run a command and assert its exit code."""
         result = CliRunner().invoke(main, ["message", *args], env={**self.env, **env}, input=input)
         if result.exception and not isinstance(result.exception, SystemExit):
             raise result.exception
@@ -32,13 +32,13 @@ class Message:
 
 
 @pytest.fixture
-def message(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Message:
-    """A catalog with Alice and Bob."""
+def message(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MessageCli:
+    """The `tessera message` command, on a catalog with the agents Alice and Bob."""
     monkeypatch.delenv("ST_AGENT", raising=False)
-    one = Message(tmp_path / "catalog")
-    one("agents", "add", "h.alice")
-    one("agents", "add", "h.bob", "--name", "Bob")
-    return one
+    command = MessageCli(tmp_path / "catalog")
+    command("agents", "add", "h.alice")
+    command("agents", "add", "h.bob", "--name", "Bob")
+    return command
 
 
 def parsed(result: Result) -> Any:
@@ -47,36 +47,38 @@ def parsed(result: Result) -> Any:
     return json.loads(result.stdout)
 
 
-def test_a_first_exchange(message: Message) -> None:
-    """Send, list, read, answer, archive, follow, list what was sent: all as the format has it."""
+def test_send_read_and_reply(message: MessageCli) -> None:
+    """`send`, `ls`, `read`, `reply`, `archive`, `thread` and `sent` print the specified format."""
     sent = message(
         "send", "h.bob", "--as", "h.alice", "-m", "please look", "--subject", "pull 7", "--tags", "a,b"
     )
     assert re.fullmatch(FILENAME + "\n", sent.stdout)
-    one = sent.stdout.strip()
+    filename = sent.stdout.strip()
     bob = parsed(message("agents", "show", "h.bob", "--json"))["id"]
 
-    assert message("ls", "h.bob").stdout == f"# 1 message(s) in h.bob inbox\n{one}  from h.alice  pull 7\n"
-    assert message("read", "h.bob", one).stdout == (
+    assert (
+        message("ls", "h.bob").stdout == f"# 1 message(s) in h.bob inbox\n{filename}  from h.alice  pull 7\n"
+    )
+    assert message("read", "h.bob", filename).stdout == (
         "from:        h.alice\nsubject:     pull 7\ntags:        a, b\n\nplease look\n"
     )
-    two = message("reply", one, "--as", "h.bob", input="fine\n").stdout.strip()
-    assert message("archive", "h.bob", one).stdout == "archived\n"
+    reply = message("reply", filename, "--as", "h.bob", input="fine\n").stdout.strip()
+    assert message("archive", "h.bob", filename).stdout == "archived\n"
     assert message("ls", "--as", "h.bob", "--archive", "--count").stdout == "1\n"
-    assert message("thread", "h.alice", two, "--tree").stdout == (
-        f"{one}  from h.alice  pull 7\n  {two}  from h.bob  re: pull 7\n"
+    assert message("thread", "h.alice", reply, "--tree").stdout == (
+        f"{filename}  from h.alice  pull 7\n  {reply}  from h.bob  re: pull 7\n"
     )
     listed = parsed(message("sent", "h.alice", "--json"))
     assert [row["to"] for row in listed["messages"]] == [bob]
     since = listed["coverage"]["since"]
     assert message("sent", "h.alice").stdout == (
-        f"# 1 sent message(s) for h.alice (since {since})\n{one}  to h.bob  pull 7\n"
+        f"# 1 sent message(s) for h.alice (since {since})\n{filename}  to h.bob  pull 7\n"
     )
 
 
-def test_json(message: Message) -> None:
-    """`--json` prints one line: the tag first, absent fields absent, the body only if asked for."""
-    one = parsed(message("send", "h.bob", "--as", "h.alice", "-m", "x", "--json"))["filename"]
+def test_json_output(message: MessageCli) -> None:
+    """`--json` prints one line with the tag first. It omits absent fields, and the body unless requested."""
+    filename = parsed(message("send", "h.bob", "--as", "h.alice", "-m", "x", "--json"))["filename"]
     bob = parsed(message("agents", "show", "h.bob", "--json"))
     line = message("sent", "h.alice", "--json").stdout
 
@@ -84,18 +86,18 @@ def test_json(message: Message) -> None:
     assert line.count("\n") == 1
     assert line.startswith('{"coverage":{"_tag":"since","since":')
     assert line.split('"messages":')[1] == (
-        f'[{{"filename":"{one}","ts":{one[:13]},"to":"{bob["id"]}","subject":null,"inReplyTo":null,"tags":[],'
+        f'[{{"filename":"{filename}","ts":{filename[:13]},"to":"{bob["id"]}","subject":null,"inReplyTo":null,"tags":[],'
         '"priority":null,"toAddress":"h.bob","toKind":"agent"}]}\n'
     )
     (row,) = parsed(message("sent", "h.alice", "--json", "--include-body"))["messages"]
     assert row["body"] == "x\n"
     (row,) = parsed(message("ls", "h.bob", "--json"))
     assert list(row) == ["filename", "ts", "from", "subject", "inReplyTo", "tags", "priority", "fromId"]
-    assert parsed(message("read", "h.bob", one, "--json"))["body"] == "x\n"
-    assert parsed(message("thread", "h.bob", one, "--json")) == [
-        {"filename": one, "from": "h.alice", "subject": None, "inReplyTo": None, "depth": 0}
+    assert parsed(message("read", "h.bob", filename, "--json"))["body"] == "x\n"
+    assert parsed(message("thread", "h.bob", filename, "--json")) == [
+        {"filename": filename, "from": "h.alice", "subject": None, "inReplyTo": None, "depth": 0}
     ]
-    assert parsed(message("archive", "h.bob", one, "--json")) == {"archived": one}
+    assert parsed(message("archive", "h.bob", filename, "--json")) == {"archived": filename}
     report = parsed(message("verify", "--json"))
     assert report["ok"]
     assert [(agent["address"], agent["messages"]) for agent in report["agents"]] == [
@@ -106,9 +108,10 @@ def test_json(message: Message) -> None:
     assert bob["retired"] is False
 
 
-def test_a_body_from_a_pipe(message: Message) -> None:
-    """A byte order mark is no part of a body; nothing at all is refused, for the command before the pipe
-    has failed; so is what is too long, however long.
+def test_body_from_stdin_is_validated(message: MessageCli) -> None:
+    """A byte order mark is stripped from stdin, and empty or oversized input is rejected.
+
+    Empty input usually means that the previous command in the pipeline failed.
     """
     words = ("send", "h.bob", "--as", "h.alice")
     sent = message(*words, input=b"\xef\xbb\xbfhello").stdout.strip()
@@ -121,7 +124,7 @@ def test_a_body_from_a_pipe(message: Message) -> None:
     assert len(parsed(message("ls", "h.bob", "--json"))) == 3
 
 
-def test_a_recipient_is_named_by_id(message: Message) -> None:
+def test_a_recipient_is_named_by_id(message: MessageCli) -> None:
     """`sent --to` takes an id. An address is rejected, because an empty list would read as "never wrote to
     them". An unknown id gives an empty list and a warning.
     """
@@ -131,18 +134,18 @@ def test_a_recipient_is_named_by_id(message: Message) -> None:
 
     assert message("sent", "h.alice", "--to", bob, "--count").stdout == "1\n"
     assert message("sent", "h.alice", "--to", alice, "--count").stdout == "0\n"
-    refused = message("sent", "h.alice", "--to", "h.bob", "--count", code=2)
-    assert refused.stdout == ""
-    assert f"--to takes a recipient's id, not 'h.bob': it is the address of {bob}" in refused.stderr
+    rejected = message("sent", "h.alice", "--to", "h.bob", "--count", code=2)
+    assert rejected.stdout == ""
+    assert f"--to takes a recipient's id, not 'h.bob': it is the address of {bob}" in rejected.stderr
     unknown = message("sent", "h.alice", "--to", "nobody", "--count")
     assert unknown.stdout == "0\n"
     assert "warning: no agent has the id 'nobody'" in unknown.stderr
 
 
-def test_counting_what_is_certain(message: Message) -> None:
-    """`--count` is a number, also over `--json`, or a refusal with nothing on standard output."""
-    refused = message("sent", "h.alice", "--count", "--json", code=1)
-    assert (refused.stdout, refused.stderr) == (
+def test_count_requires_complete_coverage(message: MessageCli) -> None:
+    """`--count` prints a number, even with `--json`, or fails with empty stdout if coverage is incomplete."""
+    rejected = message("sent", "h.alice", "--count", "--json", code=1)
+    assert (rejected.stdout, rejected.stderr) == (
         "",
         "error: incomplete_coverage: sent-message coverage is unavailable\n",
     )
@@ -159,13 +162,16 @@ def test_counting_what_is_certain(message: Message) -> None:
     import hashlib
 
     (sent / "pending" / f"{hashlib.sha256(record).hexdigest()}.json").write_bytes(record)
-    refused = message("sent", "h.alice", "--count", code=1)
-    assert refused.stderr.endswith("sent-message coverage is partial (1 pending)\n")
+    rejected = message("sent", "h.alice", "--count", code=1)
+    assert rejected.stderr.endswith("sent-message coverage is partial (1 pending)\n")
     assert "; 1 pending)\n" in message("sent", "h.alice").stdout
 
 
-def test_who_is_meant(message: Message) -> None:
-    """A positional address, then `--as` or TESSERA_AGENT, then the id in ST_AGENT; `--id` stands alone."""
+def test_agent_selection_precedence(message: MessageCli) -> None:
+    """A positional address takes precedence over `--as` and TESSERA_AGENT, and those over the id in ST_AGENT.
+
+    `--id` cannot be combined with an address or `--as`.
+    """
     message("send", "h.bob", "--as", "h.alice", "-m", "x")
     alice, bob = (parsed(message("agents", "show", name, "--json"))["id"] for name in ("h.alice", "h.bob"))
     count = ("ls", "--count")
@@ -187,8 +193,8 @@ def test_who_is_meant(message: Message) -> None:
     assert "unexpected argument" in message("read", "a", "b", "c", "--as", "h.bob", code=2).stderr
 
 
-def test_text_from_others_drives_no_terminal(message: Message) -> None:
-    """Control characters of a message are shown as escapes; `--raw` gives the bytes as they are."""
+def test_control_characters_are_escaped(message: MessageCli) -> None:
+    """Control characters in a message are escaped, except with `--raw`."""
     inbox = message.catalog / "agents/h/bob/resources/inbox"
     name = "1700000000000-aaaaaa.md"
     content = "---\nfrom: h\x1b[2J\nsubject: s\u202e\n---\nb\x1b]0;x\x07\r\n".encode()
@@ -199,18 +205,20 @@ def test_text_from_others_drives_no_terminal(message: Message) -> None:
     assert message("read", "h.bob", name, "--raw").stdout_bytes == content
 
 
-def test_the_body(message: Message) -> None:
-    """It comes from -m or from standard input, in UTF-8 or not at all."""
-    one = message("send", "h.bob", "--as", "h.alice", input="zwei\nZeilen ä").stdout.strip()
-    assert message("read", "h.bob", one).stdout.endswith("\n\nzwei\nZeilen ä\n")
+def test_body_must_be_utf8(message: MessageCli) -> None:
+    """The body comes from `-m` or stdin, and must be UTF-8."""
+    filename = message("send", "h.bob", "--as", "h.alice", input="zwei\nZeilen ä").stdout.strip()
+    assert message("read", "h.bob", filename).stdout.endswith("\n\nzwei\nZeilen ä\n")
     assert "not UTF-8" in message("send", "h.bob", "--as", "h.alice", input=b"\xff", code=2).stderr
-    refused = message("send", "h.bob", "--as", "h.alice", "-m", "x", "--subject", "a\nb", code=1)
-    assert refused.stderr.startswith("error: invalid_request: subject: ")
+    rejected = message("send", "h.bob", "--as", "h.alice", "-m", "x", "--subject", "a\nb", code=1)
+    assert rejected.stderr.startswith("error: invalid_request: subject: ")
     assert message("ls", "h.bob", "--count").stdout == "1\n"
 
 
-def test_agents(message: Message) -> None:
-    """Adding prints the id, moving and retiring the agent as it is then; a broken declaration exits 1."""
+def test_add_move_and_retire_agents(message: MessageCli) -> None:
+    """`add` prints the id, `move` and `retire` print the updated agent, and an invalid declaration exits
+    1.
+    """
     added = message("agents", "add", "h.carol", "--id", "legacy-1").stdout
     assert added == "legacy-1\n"
     assert message("agents", "move", "h.carol", "h.caroline").stdout == "legacy-1  h.caroline\n"
@@ -226,34 +234,34 @@ def test_agents(message: Message) -> None:
     assert verified.stdout.endswith("# 2 agent(s), 1 damaged\n")
 
 
-def test_verifying_damage(message: Message) -> None:
-    """A damaged ledger exits 1 and says what is wrong, for one agent and for all."""
+def test_verify_reports_a_damaged_ledger(message: MessageCli) -> None:
+    """`verify` exits 1 and describes a damaged ledger, for one agent and for all."""
     message("send", "h.bob", "--as", "h.alice", "-m", "x")
     assert message("verify", "h.alice").stdout.startswith("ok   h.alice  1 message(s), since ")
     (message.catalog / "agents/h/alice/resources/sent/index.json").unlink()
     for args in (("verify",), ("verify", "h.alice")):
         assert "BAD  h.alice  sender state exists without a sent head" in message(*args, code=1).stdout
-    refused = message("sent", "h.alice", code=1)
-    assert (refused.stdout, refused.stderr[:22]) == ("", "error: ledger_damaged:")
+    rejected = message("sent", "h.alice", code=1)
+    assert (rejected.stdout, rejected.stderr[:22]) == ("", "error: ledger_damaged:")
 
 
-def test_abandoning_asks(message: Message) -> None:
-    """It shows what would be lost and asks; no means no; `--yes` does not ask."""
+def test_abandon_needs_confirmation(message: MessageCli) -> None:
+    """`abandon` shows what would be lost and asks for confirmation, unless `--yes` is given."""
     from tests.messages.ground import run
 
     died = run(message.catalog, "send", "h.bob", "--as", "h.alice", "-m", "x", at="message.active")
     assert died.returncode == 137
-    asked = message("abandon", "--as", "h.alice", input="n\n", code=1)
-    assert "delivered: no" in asked.stderr
-    assert "Abandon this message?" in asked.stderr
+    declined = message("abandon", "--as", "h.alice", input="n\n", code=1)
+    assert "delivered: no" in declined.stderr
+    assert "Abandon this message?" in declined.stderr
     assert "; 1 pending)" in message("sent", "h.alice").stdout
     assert message("abandon", "--as", "h.alice", "--yes").stdout.startswith("abandoned: message ")
-    refused = message("abandon", "--as", "h.alice", code=1)
-    assert refused.stderr == "error: not_found: no message is in flight\n"
+    rejected = message("abandon", "--as", "h.alice", code=1)
+    assert rejected.stderr == "error: not_found: no message is in flight\n"
 
 
-def test_the_default_catalog(message: Message, tmp_path: Path) -> None:
-    """Without TESSERA_CATALOG it is in the user's state folder; the mailbox comes from the environment."""
+def test_the_default_catalog(message: MessageCli, tmp_path: Path) -> None:
+    """The catalog defaults to the user's state directory. TESSERA_EVAL_REQUESTER names an extra mailbox."""
     env = {"TESSERA_CATALOG": "", "XDG_STATE_HOME": str(tmp_path / "state")}
     message("agents", "add", "h.zoe", **env)
     (tmp_path / "state/tessera/catalog/judge/inbox").mkdir(parents=True)
@@ -263,8 +271,8 @@ def test_the_default_catalog(message: Message, tmp_path: Path) -> None:
     assert "unavailable" in message("sent", "h.zoe", **env).stdout
 
 
-def test_since_takes_what_people_type(message: Message) -> None:
-    """A date, how long ago, and a Unix time in seconds or milliseconds all choose by the same instant."""
+def test_since_accepts_dates_durations_and_timestamps(message: MessageCli) -> None:
+    """`--since` accepts a date, a duration, and a Unix time in seconds or milliseconds."""
     message("send", "h.bob", "--as", "h.alice", "-m", "now")
 
     counted = [

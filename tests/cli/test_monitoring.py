@@ -48,20 +48,20 @@ def test_recount_that_agrees(cli, enqueue) -> None:
 
 
 def test_recount_that_disagrees(cli, store, url, enqueue) -> None:
-    """A recount that disagrees exits 1, in words and in JSON, and shows both rows."""
+    """A recount that disagrees exits 1, as text and as JSON, and shows both rows."""
     enqueue()
-    _spoil(url, "ready = 5")
+    _corrupt_counts(url, "ready = 5")
     assert cli.json("counts", "--recount", code=1)["agree"] is False
     text = cli("counts", "--recount", code=1).stdout
-    _spoil(url, "ready = 1")
+    _corrupt_counts(url, "ready = 1")
 
     assert "The recount DISAGREES." in text
     assert "q (recounted)" in text
 
 
-def _spoil(url: str, what: str) -> None:
+def _corrupt_counts(url: str, assignment: str) -> None:
     """Corrupt the counts directly in the database."""
-    code = f"import apsw, sys; apsw.Connection(sys.argv[1]).execute('update counts set {what}')"
+    code = f"import apsw, sys; apsw.Connection(sys.argv[1]).execute('update counts set {assignment}')"
     subprocess.run([sys.executable, "-c", code, url], check=True)
 
 
@@ -85,7 +85,7 @@ def test_reap(cli) -> None:
 
 
 def test_events(cli, enqueue) -> None:
-    """A page of events after a sequence number, as JSON and as a table."""
+    """`events` prints the page after a sequence number, as JSON and as a table."""
     task_id = enqueue()
 
     events = cli.json("events", "--after", "1", "--limit", "1")["events"]
@@ -106,8 +106,8 @@ def test_follow(cli, enqueue) -> None:
         assert follower.wait(timeout=20) == 0
 
 
-def test_follow_for_people(cli, enqueue) -> None:
-    """Without `--json` an event is one line of words."""
+def test_follow_prints_one_text_line_per_event(cli, enqueue) -> None:
+    """Without `--json`, each event is one line of text."""
     task_id = enqueue()
     with cli.process("events", "--follow", "--after", "1") as follower:
         line = follower.stdout.readline()
@@ -116,7 +116,7 @@ def test_follow_for_people(cli, enqueue) -> None:
     assert f"enqueued  q  {task_id}" in line
 
 
-def test_text_of_a_task_cannot_drive_the_terminal(cli, store, enqueue) -> None:
+def test_control_characters_are_escaped(cli, store, enqueue) -> None:
     """Control, direction and markup characters in a worker name or an error are shown literally."""
     task_id = enqueue(brief={"text": "[red]\u202e"})
     store.claim("q", "w\x1b[31m")
@@ -127,14 +127,14 @@ def test_text_of_a_task_cannot_drive_the_terminal(cli, store, enqueue) -> None:
     assert "\x1b" not in shown
 
 
-def test_every_answer_has_a_view() -> None:
+def test_result_without_a_view_raises() -> None:
     """A result without a view raises an error instead of printing nothing."""
     with pytest.raises(TypeError, match="no view for NoneType"):
         view(None)
     assert view(models.Reaped(1))
 
 
-def test_a_pipe_gets_what_rich_would_write() -> None:
+def test_plain_output_matches_rich() -> None:
     """Plain text, written without rich, is identical to rich's output."""
     rows = [("t_1", "done", None, "two\nlines"), ("漢字 é", 3, "a", ""), ("", "", "", "\x1b[1m")]
     content = Group(

@@ -13,7 +13,7 @@ BUFFERED = {name: value for name, value in os.environ.items() if name != "PYTHON
 LONG = [sys.executable, "-m", "tessera.cli.main", "openapi"]  # prints more than a pipe holds
 
 
-def test_a_closed_pipe() -> None:
+def test_closed_pipe_exits_silently() -> None:
     """A closed pipe ends the command silently."""
     with subprocess.Popen(LONG, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=BUFFERED) as process:
         assert process.stdout is not None
@@ -24,7 +24,7 @@ def test_a_closed_pipe() -> None:
     assert process.returncode == 1
 
 
-def test_a_disk_that_is_full(tmp_path: Path) -> None:
+def test_write_error_is_reported_on_one_line(tmp_path: Path) -> None:
     """An OS error is reported on one line with a code, like a store error."""
     with (tmp_path / "out").open("wb") as file:
         process = subprocess.run(
@@ -36,5 +36,5 @@ def test_a_disk_that_is_full(tmp_path: Path) -> None:
             env=BUFFERED,
             preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (100, 100)),
         )
-    said = "error: internal: operating system error: File too large\n"
-    assert (process.returncode, process.stderr) == (1, said)
+    expected = "error: internal: operating system error: File too large\n"
+    assert (process.returncode, process.stderr) == (1, expected)

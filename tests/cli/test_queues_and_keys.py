@@ -9,9 +9,9 @@ import pytest
 from tessera import TesseraError
 
 
-def test_define_gives_every_setting(cli) -> None:
+def test_define_has_an_option_for_every_setting(cli) -> None:
     """Each queue setting has an option, and the output shows the given value."""
-    asked = dict(
+    settings = dict(
         heartbeat_seconds=5,
         miss_limit=2,
         lease_seconds=50,
@@ -20,11 +20,13 @@ def test_define_gives_every_setting(cli) -> None:
         backoff_cap_seconds=7,
         weight=8,
     )
-    options = [word for name, value in asked.items() for word in (f"--{name.replace('_', '-')}", str(value))]
+    options = [
+        word for name, value in settings.items() for word in (f"--{name.replace('_', '-')}", str(value))
+    ]
 
     assert cli.json("queues", "define", "builds", *options, "--paused") == {
         "name": "builds",
-        **asked,
+        **settings,
         "paused": True,
     }
 
@@ -58,10 +60,8 @@ def test_an_empty_list_of_queues(cli, tmp_path) -> None:
     assert "tessera queues define NAME" in cli("queues", "list", *new).stdout
 
 
-def test_a_store_that_is_not_there(cli, tmp_path) -> None:
-    """Only commands that may come first create a store, so a mistyped path does not look like an empty
-    store.
-    """
+def test_missing_store_is_not_created(cli, tmp_path) -> None:
+    """Only setup commands create a store, so a mistyped path does not look like an empty store."""
     path = tmp_path / "mistyped.db"
     for words in (
         ("counts",),
@@ -77,44 +77,44 @@ def test_a_store_that_is_not_there(cli, tmp_path) -> None:
         ("objects", "list", "nouns"),
         ("jobs", "list"),
     ):
-        place = words.index("--") if "--" in words else len(words)
-        refused = cli(*words[:place], "--store", str(path), *words[place:], code=1)
-        assert f"not_found: there is no store at {path}" in refused.stderr
+        index = words.index("--") if "--" in words else len(words)
+        rejected = cli(*words[:index], "--store", str(path), *words[index:], code=1)
+        assert f"not_found: there is no store at {path}" in rejected.stderr
         assert not path.exists()
     cli("queues", "define", "q", "--store", str(path))
     assert cli.json("queues", "list", "--store", str(path))["queues"][0]["name"] == "q"
 
 
-def test_a_service_without_its_scheme(cli) -> None:
+def test_service_address_without_a_scheme_gets_a_hint(cli) -> None:
     """A host and port are not mistaken for a file name."""
-    refused = cli("counts", "--store", "localhost:8787", code=1)
-    assert "localhost:8787 looks like a service address: use http://localhost:8787" in refused.stderr
+    rejected = cli("counts", "--store", "localhost:8787", code=1)
+    assert "localhost:8787 looks like a service address: use http://localhost:8787" in rejected.stderr
     assert not Path("localhost:8787").exists()
 
 
-def test_a_missing_directory(cli, tmp_path) -> None:
+def test_missing_directory_is_named(cli, tmp_path) -> None:
     """The error for a store in a missing directory names the directory."""
-    refused = cli("queues", "define", "q", "--store", str(tmp_path / "no" / "store.db"), code=1)
-    assert f"the store's directory {tmp_path / 'no'} does not exist" in refused.stderr
+    rejected = cli("queues", "define", "q", "--store", str(tmp_path / "no" / "store.db"), code=1)
+    assert f"the store's directory {tmp_path / 'no'} does not exist" in rejected.stderr
 
 
-def test_a_field_that_does_not_fit(cli) -> None:
+def test_validation_error_names_the_field(cli) -> None:
     """A validation error names the field, then what was expected."""
-    refused = cli("queues", "define", "A B", code=1)
-    assert refused.stderr.startswith("error: invalid_request: name: expected a name (up to 64 lowercase")
-    refused = cli("keys", "issue", "--days", "99", code=1)
-    assert "days: must be at most 14" in refused.stderr
+    rejected = cli("queues", "define", "A B", code=1)
+    assert rejected.stderr.startswith("error: invalid_request: name: expected a name (up to 64 lowercase")
+    rejected = cli("keys", "issue", "--days", "99", code=1)
+    assert "days: must be at most 14" in rejected.stderr
 
 
-def test_a_refusal_shows_its_code(cli) -> None:
+def test_store_error_shows_its_code(cli) -> None:
     """A store error exits 1 with its code on stderr and nothing on stdout."""
-    refused = cli("queues", "pause", "absent", code=1)
+    rejected = cli("queues", "pause", "absent", code=1)
 
-    assert refused.stderr.startswith("error: not_found: ")
-    assert refused.stdout == ""
+    assert rejected.stderr.startswith("error: not_found: ")
+    assert rejected.stdout == ""
 
 
-def test_issue_prints_what_http_answers_and_the_grant_beside_it(cli, store) -> None:
+def test_issue_prints_the_key_and_its_grant(cli, store) -> None:
     """`keys issue --json` prints the key and its grant, and repeats the grant's fields for scripts.
 
     By default a key covers all queues and holds the `read` effect class.
@@ -176,7 +176,7 @@ def test_issue_warns_that_a_secret_is_shown_once(cli) -> None:
     assert issued.stdout.splitlines()[0] not in cli("keys", "list").stdout
 
 
-def test_issue_warns_of_a_queue_that_is_not_there(cli, store) -> None:
+def test_issue_warns_of_a_missing_queue(cli, store) -> None:
     """A key for a missing queue is issued with a warning. Kinds and existing queues cause none."""
     issued = cli("keys", "issue", "--queue", "q", "--queue", "absent", "--kind", "any")
 
@@ -194,9 +194,9 @@ def test_a_revoked_key_is_rejected(cli, store) -> None:
     assert cli.json("keys", "revoke", issued["key_id"])["revoked_at"] is not None
     assert "revoked" in cli("keys", "list").stdout
     assert [key["key_id"] for key in cli.json("keys", "list")["keys"]] == [issued["key_id"]]
-    with pytest.raises(TesseraError) as refused:
+    with pytest.raises(TesseraError) as rejected:
         store.as_key(issued["key"]).queues()
-    assert refused.value.code == "unauthorized"
+    assert rejected.value.code == "unauthorized"
 
 
 def test_revoke_shows_the_key(cli) -> None:
@@ -221,7 +221,7 @@ def test_public_needs_an_approval(cli) -> None:
     assert sorted(approval) == ["approval", "expires_at"]
 
 
-def test_approval_says_how_long_it_is_good(cli) -> None:
+def test_approval_shows_its_expiry(cli) -> None:
     """Without `--json`, the approval is alone on the first line and its expiry follows."""
     word, end = cli("approvals", "issue", "--effect", "public").stdout.splitlines()
 
@@ -229,7 +229,7 @@ def test_approval_says_how_long_it_is_good(cli) -> None:
     assert end.startswith("Valid for one key until ")
 
 
-def test_unknown_effect_is_wrong_usage(cli) -> None:
+def test_unknown_effect_is_a_usage_error(cli) -> None:
     """An unknown effect class is a usage error."""
     cli("keys", "issue", "--effect", "everything", code=2)
 
@@ -244,11 +244,11 @@ def test_unknown_effect_is_wrong_usage(cli) -> None:
         ("enqueue-batch", "-", "--queue", "reveiw", "--kind", "k"),
     ],
 )
-def test_a_mistyped_queue_is_answered_with_the_nearest(cli, store, command) -> None:
+def test_mistyped_queue_gets_a_suggestion(cli, store, command) -> None:
     """The error for an unknown queue suggests the closest name."""
     store.define_queue("review")
 
-    refused = cli(*command, code=1, input='{"n": 1}').stderr
+    rejected = cli(*command, code=1, input='{"n": 1}').stderr
 
-    assert "error: not_found: " in refused
-    assert "no queue reveiw: did you mean review?" in refused
+    assert "error: not_found: " in rejected
+    assert "no queue reveiw: did you mean review?" in rejected

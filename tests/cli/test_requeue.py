@@ -22,9 +22,9 @@ def _dead_workflow(store):
 def test_downstream_and_from_scratch(cli, store, command):
     cli(*command, "part", "--downstream", "--from-scratch")
 
-    part, total = (store.task(one, follow=True) for one in ("part", "total"))
+    part, total = (store.task(task_id, follow=True) for task_id in ("part", "total"))
     assert (part.state, total.state, total.depends_on) == ("ready", "waiting", [part.task_id])
-    assert [store.handover(one.task_id).checkpoint for one in (part, total)] == [None, "total"]
+    assert [store.handover(task.task_id).checkpoint for task in (part, total)] == [None, "total"]
 
 
 def test_an_old_id_leads_to_the_successor(cli, store):

@@ -28,7 +28,7 @@ def ended(store, enqueue, monkeypatch) -> list[str]:
     return tasks
 
 
-def test_every_form_has_every_task(cli, store, ended, tmp_path) -> None:
+def test_every_format_lists_every_ended_task(cli, store, ended, tmp_path) -> None:
     """Every format shows all ended tasks with title, brief, worker, output, error and successor."""
     done, text, dead, cancelled, _ = ended
     again = store.requeue(dead)
@@ -48,7 +48,7 @@ def test_every_form_has_every_task(cli, store, ended, tmp_path) -> None:
         "error": None,
         "brief": {"number": 0, "title": "A"},
     }
-    assert [(one["task_id"], one["state"], one["error"]) for one in listed[1:]] == [
+    assert [(result["task_id"], result["state"], result["error"]) for result in listed[1:]] == [
         (text, "done", None),
         (dead, "dead", "no"),
         (cancelled, "cancelled", "no longer needed"),
@@ -61,7 +61,7 @@ def test_every_form_has_every_task(cli, store, ended, tmp_path) -> None:
     assert [line.split()[0] for line in table] == ["task", done, text, dead, cancelled]
 
 
-def test_a_file_is_written_whole_or_not_at_all(cli, ended, tmp_path) -> None:
+def test_output_file_is_written_atomically(cli, ended, tmp_path) -> None:
     """The extension selects the format. After a store error, the file keeps its previous content."""
     target = tmp_path / "results.csv"
     cli("results", "q", "--state", "done", "--output", str(target))

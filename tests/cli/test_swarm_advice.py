@@ -22,12 +22,12 @@ count = 2
 """
 
 
-def test_before_the_first_up(tmp_path: Path) -> None:
+def test_missing_swarm_store_suggests_up(tmp_path: Path) -> None:
     """A missing swarm store points to `tessera up`, which creates it with its queues."""
     cli = Cli(str(tmp_path / "tessera.db"))
-    said = cli("open", "claude-1", code=1).stderr
-    assert "not_found: there is no store at" in said
-    assert "(tessera init, then tessera up)" in said
+    stderr = cli("open", "claude-1", code=1).stderr
+    assert "not_found: there is no store at" in stderr
+    assert "(tessera init, then tessera up)" in stderr
     assert "queues define" in cli("top", code=1).stderr
 
     (tmp_path / "swarm.toml").write_text(AGENTS)
@@ -36,34 +36,34 @@ def test_before_the_first_up(tmp_path: Path) -> None:
     assert "queues define" in cli("top", "--store", "other.db", code=1).stderr
 
 
-def test_a_wake_for_an_agent(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waking_a_swarm_agent_gets_a_hint(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An agent's name is not a repository, so the hint suggests neither a service nor gita."""
     cli.env |= {"TESSERA_WAKE_SOCKET": str(tmp_path / "none"), "TESSERA_WAKE_GITA_DIR": str(tmp_path)}
     (tmp_path / "swarm.toml").write_text(AGENTS)
 
-    def refusal(name: str, *more: str) -> str:
+    def wake_error(name: str, *more: str) -> str:
         return cli("wake", "send", name, "-m", "Hello", *more, code=1).stderr
 
-    assert "no_service: claude-1 is an agent" in refusal("claude-1")
-    assert "tessera wake serve" in refusal("api")
+    assert "no_service: claude-1 is an agent" in wake_error("claude-1")
+    assert "tessera wake serve" in wake_error("api")
     (tmp_path / "repos.csv").write_text(f"{tmp_path},claude-1,,\r\n")
-    assert "tessera wake serve" in refusal("claude-1")
+    assert "tessera wake serve" in wake_error("claude-1")
     (tmp_path / "repos.csv").unlink()
 
-    def refuse(_client: Client, _op: str, *, target_repo: str, sender_repo: str, **_: object) -> None:
+    def reject(_client: Client, _op: str, *, target_repo: str, sender_repo: str, **_: object) -> None:
         raise UnknownRepo("gita add PATH", repo=target_repo if sender_repo == "cli" else sender_repo)
 
-    monkeypatch.setattr(Client, "call", refuse)
-    said = refusal("claude-1")
-    assert "unknown_repo: claude-1 is an agent" in said
-    assert "tessera enqueue tasks" in said
-    assert "gita" not in said
-    assert "tessera open codex-2-1" in refusal("codex-2-1")
-    assert "gita add" in refusal("api")
-    assert "gita add" in refusal("claude-1", "--sender", "web")
+    monkeypatch.setattr(Client, "call", reject)
+    stderr = wake_error("claude-1")
+    assert "unknown_repo: claude-1 is an agent" in stderr
+    assert "tessera enqueue tasks" in stderr
+    assert "gita" not in stderr
+    assert "tessera open codex-2-1" in wake_error("codex-2-1")
+    assert "gita add" in wake_error("api")
+    assert "gita add" in wake_error("claude-1", "--sender", "web")
 
     (tmp_path / "swarm.toml").write_text("damaged")
     (tmp_path / ".tessera").mkdir()
     (tmp_path / ".tessera" / ".gitignore").touch()
     listing.write(tmp_path, listing.Entry("mine", "mine", strays.owner(), ""))
-    assert "tessera open mine" in refusal("mine")
+    assert "tessera open mine" in wake_error("mine")

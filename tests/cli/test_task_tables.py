@@ -20,16 +20,16 @@ TASKS = [
 ]
 
 
-def table(rows: list[list[str]], **how: Any) -> str:
+def table(rows: list[list[str]], **dialect: Any) -> str:
     """Format rows as a program would save them."""
     text = io.StringIO(newline="")
-    csv.writer(text, **{"quoting": csv.QUOTE_ALL, **how}).writerows(rows)
+    csv.writer(text, **{"quoting": csv.QUOTE_ALL, **dialect}).writerows(rows)
     return text.getvalue()
 
 
 def widened(rows: list[list[str]]) -> list[list[str]]:
     """Add an empty column on both sides and an empty row between all rows."""
-    return [row for one in rows for row in (["", *one, ""], [""] * (len(one) + 2))]
+    return [row for cells in rows for row in (["", *cells, ""], [""] * (len(cells) + 2))]
 
 
 ALL = [HEADER, *ROWS]
@@ -52,21 +52,21 @@ SAVED = {
 @pytest.mark.parametrize("saved", SAVED)
 def test_a_table_is_the_same_however_it_was_saved(cli, store, saved) -> None:
     """Task fields are recognized by column name. The other columns become the brief, as strings."""
-    answer = cli("enqueue-batch", "-", input=SAVED[saved])
+    result = cli("enqueue-batch", "-", input=SAVED[saved])
 
-    tasks = [store.task(task_id) for task_id in answer.stdout.split()]
-    assert [(one.task_id, one.priority, one.depends_on, one.brief) for one in tasks] == TASKS
+    tasks = [store.task(task_id) for task_id in result.stdout.split()]
+    assert [(task.task_id, task.priority, task.depends_on, task.brief) for task in tasks] == TASKS
     assert tasks[1].not_before is not None
-    assert answer.stderr == "Brief fields: thread, due, note\n"
+    assert result.stderr == "Brief fields: thread, due, note\n"
 
 
 @pytest.mark.parametrize("rows", ["unique_key,thread\nz,1\n", '{"unique_key": "z", "thread": "1"}'])
 def test_a_task_field_in_a_brief_gets_a_warning(cli, store, rows: str) -> None:
     """A `unique_key` column does not deduplicate tasks, and the command warns about that."""
-    answer = cli("enqueue-batch", "-", "--queue", "q", "--kind", "k", input=rows)
+    result = cli("enqueue-batch", "-", "--queue", "q", "--kind", "k", input=rows)
 
-    assert store.task(answer.stdout.strip()).brief == {"unique_key": "z", "thread": "1"}
-    assert "warning: unique_key goes into the briefs" in answer.stderr
+    assert store.task(result.stdout.strip()).brief == {"unique_key": "z", "thread": "1"}
+    assert "warning: unique_key goes into the briefs" in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_a_task_field_in_a_brief_gets_a_warning(cli, store, rows: str) -> None:
         ([["q", "k"], [], ["q"]], "row 4: the kind cell is empty"),
     ],
 )
-def test_a_doubtful_cell_is_refused_with_its_place(cli, rows, why) -> None:
+def test_invalid_cell_is_rejected_with_its_location(cli, rows, why) -> None:
     """The error gives the spreadsheet's row and column, and nothing is stored."""
     text = table([["queue", "kind", "priority", "due"], *rows])
 
@@ -109,15 +109,15 @@ def test_a_malformed_table_is_rejected(cli, text, why) -> None:
     assert why in " ".join(cli("enqueue-batch", "-", input=text, code=2).stderr.split())
 
 
-def test_an_old_code_page_is_read_when_it_is_named(cli, store, tmp_path) -> None:
+def test_legacy_encoding_needs_the_encoding_option(cli, store, tmp_path) -> None:
     """Legacy encodings are never guessed, and need `--encoding`."""
     (tmp_path / "tasks.csv").write_bytes("queue;kind;a\r\nq;k;grün €\r\n".encode("cp1252"))
 
     (task_id,) = cli("enqueue-batch", "tasks.csv", "--encoding", "cp1252").stdout.split()
 
     assert store.task(task_id).brief == {"a": "grün €"}
-    refused = cli("enqueue-batch", "-", input="queue,kind\n", code=1).stderr
-    assert "the file contains no tasks: add one row per task below the header" in refused
+    rejected = cli("enqueue-batch", "-", input="queue,kind\n", code=1).stderr
+    assert "the file contains no tasks: add one row per task below the header" in rejected
     (tmp_path / "empty.csv").write_text("\r\n")
     assert "the file is empty" in cli("enqueue-batch", "empty.csv", code=2).stderr
     assert "unknown encoding" in cli("enqueue-batch", "tasks.csv", "--encoding", "x", code=2).stderr
@@ -144,7 +144,7 @@ def test_a_brief_may_be_json(cli, store) -> None:
         '{"brief": {"thread": "41"}, "priority": 5}',
     ],
 )
-def test_what_a_file_leaves_out_is_given_by_options(cli, store, text) -> None:
+def test_options_supply_missing_fields(cli, store, text) -> None:
     """`--queue`, `--kind` and `--effect` are defaults, in both CSV and JSON."""
     given = ("--queue", "q", "--kind", "k", "--effect", "write-repo")
 
@@ -155,25 +155,25 @@ def test_what_a_file_leaves_out_is_given_by_options(cli, store, text) -> None:
     assert task.brief == {"thread": "41"}
 
 
-def test_what_a_file_says_goes_first(cli, store) -> None:
+def test_file_values_override_options(cli, store) -> None:
     """An option is a default: a task that names its kind keeps it."""
     tasks = cli("enqueue-batch", "-", "--kind", "k", input="queue,kind\nq,own\nq,\n").stdout.split()
 
     assert [store.task(task_id).kind for task_id in tasks] == ["own", "k"]
 
 
-def test_a_workbook_is_to_be_saved_as_a_table(cli) -> None:
+def test_workbook_error_suggests_csv(cli) -> None:
     """A workbook gets advice to save it as CSV, since no encoding would help."""
     with zipfile.ZipFile("tasks.xlsx", "w", zipfile.ZIP_DEFLATED) as workbook:
         workbook.writestr("xl/workbook.xml", "<workbook/>")
 
-    said = cli("enqueue-batch", "tasks.xlsx", code=2).stderr
+    stderr = cli("enqueue-batch", "tasks.xlsx", code=2).stderr
 
-    assert "CSV UTF-8" in said
-    assert "--encoding" not in said
+    assert "CSV UTF-8" in stderr
+    assert "--encoding" not in stderr
 
 
-def test_the_name_of_a_single_column_is_no_title(cli) -> None:
+def test_single_column_header_is_not_taken_for_a_title(cli) -> None:
     """A text with a comma does not become the header."""
     given = ("--queue", "q", "--kind", "k")
     assert "row 3, column B" in cli("enqueue-batch", "-", *given, input="text\n\na, b\nc\n", code=2).stderr

@@ -18,8 +18,8 @@ def test_enqueue_prints_the_bare_id(cli) -> None:
     assert cli.json("tasks", "show", task_id)["task_id"] == task_id
 
 
-def test_enqueue_passes_every_option_on(cli) -> None:
-    """Each field of a task has its option."""
+def test_enqueue_applies_every_option(cli) -> None:
+    """Each task field can be set by an option."""
     first = cli.json("enqueue", "q", "k", "{}")["task_id"]
     cli(
         "enqueue",
@@ -54,28 +54,28 @@ def test_enqueue_with_a_delay(cli) -> None:
 
 def test_list_pages_and_filters(cli, enqueue) -> None:
     """Lists filter by queue, state and kind, and continue after a cursor."""
-    one, two, three = (enqueue(kind=kind) for kind in ("a", "a", "b"))
+    first, second, third = (enqueue(kind=kind) for kind in ("a", "a", "b"))
 
     page = cli.json("tasks", "list", "--queue", "q", "--state", "ready", "--kind", "a", "--limit", "1")
-    assert ([task["task_id"] for task in page["tasks"]], page["next"]) == ([one], one)
+    assert ([task["task_id"] for task in page["tasks"]], page["next"]) == ([first], first)
     rest = cli.json("tasks", "list", "--after", page["next"])
-    assert ([task["task_id"] for task in rest["tasks"]], rest["next"]) == ([two, three], None)
+    assert ([task["task_id"] for task in rest["tasks"]], rest["next"]) == ([second, third], None)
 
 
-def test_list_for_people(cli, enqueue) -> None:
+def test_piped_list_is_plain_text(cli, enqueue) -> None:
     """A piped table is not truncated or coloured, and prints the next cursor."""
     first, second = enqueue(), enqueue()
 
-    said = cli("tasks", "list", "--limit", "1")
+    result = cli("tasks", "list", "--limit", "1")
 
-    assert first in said.stdout
-    assert second not in said.stdout
-    assert said.stderr == f"More: --after {first}\n"
-    assert "\x1b" not in said.output
+    assert first in result.stdout
+    assert second not in result.stdout
+    assert result.stderr == f"More: --after {first}\n"
+    assert "\x1b" not in result.output
     assert cli("tasks", "list", "--state", "dead").stdout == "No matching tasks.\n"
 
 
-def test_a_task_for_people_counts_in_words(cli, store, enqueue) -> None:
+def test_show_pluralizes_counts(cli, store, enqueue) -> None:
     """Counts use the singular for one and the plural otherwise."""
     task_id = enqueue()
     store.claim("q", "w")
@@ -83,7 +83,7 @@ def test_a_task_for_people_counts_in_words(cli, store, enqueue) -> None:
     assert "1 attempt, 0 failures, 0 parks" in cli("tasks", "show", task_id).stdout
 
 
-def test_unknown_task_is_refused(cli) -> None:
+def test_unknown_task_is_not_found(cli) -> None:
     """A task that does not exist is `not_found`."""
     assert cli("tasks", "show", "absent", code=1).stderr.startswith("error: not_found: ")
 
@@ -110,7 +110,7 @@ def test_results_show_every_submit(cli, store, enqueue) -> None:
 
 def test_wait_exits_0_when_all_are_done(cli, store, enqueue) -> None:
     """`wait` returns once the last task is done."""
-    one, two = enqueue(), enqueue()
+    first, second = enqueue(), enqueue()
 
     def do_both() -> None:
         for name in ("one", "two"):
@@ -120,7 +120,7 @@ def test_wait_exits_0_when_all_are_done(cli, store, enqueue) -> None:
 
     worker = threading.Thread(target=do_both)
     worker.start()
-    page = cli.json("tasks", "wait", one, two, "--timeout", "20")
+    page = cli.json("tasks", "wait", first, second, "--timeout", "20")
     worker.join()
 
     assert [task["state"] for task in page["tasks"]] == ["done", "done"]
@@ -135,7 +135,7 @@ def test_wait_exits_1_when_one_is_not_done(cli, store, enqueue) -> None:
     assert "cancelled" in cli("tasks", "wait", task_id, code=1).stdout
 
 
-def test_wait_exits_1_when_the_time_is_up(cli, enqueue) -> None:
+def test_wait_exits_1_on_timeout(cli, enqueue) -> None:
     """On timeout, `wait` reports how many tasks are unfinished."""
     late = cli("tasks", "wait", enqueue(), "--timeout", "0", code=1)
 
@@ -166,7 +166,7 @@ def test_requeue_makes_a_new_task(cli, store) -> None:
     cli("requeue", fresh, code=1)
 
 
-def test_facts_have_a_frame_on_a_terminal_only(cli, url, enqueue) -> None:
+def test_details_are_framed_only_on_a_terminal(cli, url, enqueue) -> None:
     """Task details are plain lines in a pipe, and a fitted panel in a terminal."""
     task_id = enqueue(brief={"text": "x" * 20_000})
 

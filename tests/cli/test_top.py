@@ -18,7 +18,7 @@ import pytest
 
 from tessera.library import Tessera
 from tessera.wake.terminal_screen import Display
-from tests.cli.conftest import PATIENCE_SECONDS
+from tests.cli.conftest import TIMEOUT_SECONDS
 from tests.service.running import serving
 
 
@@ -50,7 +50,7 @@ class Terminal:
 
     def until(self, *shown: str, without: str = "\0") -> list[str]:
         """Wait until the screen shows all of `shown` and not `without`, and return its lines."""
-        end = time.monotonic() + PATIENCE_SECONDS
+        end = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < end:
             if select.select([self._master], [], [], 0.1)[0]:
                 data = os.read(self._master, 65_536)
@@ -65,7 +65,7 @@ class Terminal:
     def end(self) -> int:
         """Quit, assert that the terminal is restored, and return the exit code."""
         self.press("q")
-        code = self.process.wait(PATIENCE_SECONDS)
+        code = self.process.wait(TIMEOUT_SECONDS)
         assert termios.tcgetattr(self._slave) == self.settings
         return code
 
@@ -77,23 +77,23 @@ class Terminal:
 
 
 @pytest.fixture
-def look(default_signals: None) -> Iterator[Callable[..., Terminal]]:
-    made: list[Terminal] = []
+def start_top(default_signals: None) -> Iterator[Callable[..., Terminal]]:
+    terminals: list[Terminal] = []
 
     def start(url: str, **env: str) -> Terminal:
-        made.append(Terminal(url, **env))
-        return made[-1]
+        terminals.append(Terminal(url, **env))
+        return terminals[-1]
 
     yield start
-    for terminal in made:
+    for terminal in terminals:
         terminal.close()
 
 
 @pytest.fixture
 def swarm(store: Tessera) -> Tessera:
-    """A store in which one agent works and asks, and one task is dead."""
+    """A store with one running task that has an open question, and one dead task."""
     store.define_queue("code", max_attempts=1)
-    store.enqueue(queue="code", kind="k", brief={"do": "Mend the build"}, task_id="bad")
+    store.enqueue(queue="code", kind="k", brief={"do": "Fix the build"}, task_id="bad")
     lease = store.claim("code", "claude-2")
     assert lease is not None
     error = "ImportError: no module named yaml"
@@ -115,26 +115,26 @@ def test_a_pipe_gets_one_snapshot(cli, swarm: Tessera) -> None:
 
     assert "1 running, 0 ready, 1 failed, 1 to answer, 1.25 USD in 24 h" in lines[0]
     assert "asks Which port? 0 s claude-1 code good" in lines
-    assert "dead Mend the build: ImportError: no module named yaml 0 s claude-2 code bad" in lines
+    assert "dead Fix the build: ImportError: no module named yaml 0 s claude-2 code bad" in lines
     assert "claude-1 Write the server 0 s 40% running tests 1.25 code good" in lines
     assert "code 1 0 0 1 0 1.25" in lines
 
 
-def test_a_new_question_is_chosen_by_itself(store: Tessera, enqueue, url: str, look) -> None:
+def test_new_question_is_selected_automatically(store: Tessera, enqueue, url: str, start_top) -> None:
     """A new question is selected, so that `a` answers it immediately."""
     store.define_queue("q", heartbeat_seconds=60)
     enqueue()
     lease = store.claim("q", "claude-1")
-    top = look(url)
+    top = start_top(url)
     top.until("> claude-1")
     store.ask(lease.task_id, lease.fencing_token, "Which port?")
     top.until("> asks", "a answer")
 
 
-def test_the_queue_of_agent_limits_is_not_offered_for_a_pause(store: Tessera, url: str, look) -> None:
-    """Pausing it would stop only the budget questions. If it is paused, it can be resumed."""
+def test_agent_limits_queue_cannot_be_paused(store: Tessera, url: str, start_top) -> None:
+    """The `agent-limits` queue can be resumed but not paused, which would stop only the budget questions."""
     store.define_queue("agent-limits", paused=True)
-    top = look(url)
+    top = start_top(url)
     top.until("> q", "p pause q")
     top.press("\x1b[B")
     top.until("> agent-limits", "p resume agent-limits")
@@ -145,10 +145,10 @@ def test_the_queue_of_agent_limits_is_not_offered_for_a_pause(store: Tessera, ur
     assert not any(queue.paused for queue in store.queues())
 
 
-def test_a_person_acts_from_the_terminal(swarm: Tessera, tmp_path: Path, look) -> None:
+def test_keys_answer_requeue_and_pause(swarm: Tessera, tmp_path: Path, start_top) -> None:
     """Keys answer, requeue, pause and open a task, on a service that restarts."""
     with serving(tmp_path) as service:
-        top = look(f"http://127.0.0.1:{service.port}", TESSERA_KEY=service.admin, NO_COLOR="1")
+        top = start_top(f"http://127.0.0.1:{service.port}", TESSERA_KEY=service.admin, NO_COLOR="1")
         top.until("> asks", "40% running tests", "a answer")
         top.press("a")
         top.until("Your answer")
@@ -180,17 +180,19 @@ def test_a_person_acts_from_the_terminal(swarm: Tessera, tmp_path: Path, look) -
 
 
 @pytest.mark.parametrize("end", [lambda top: top.press("\x03"), lambda top: top.process.terminate()])
-def test_a_signal_ends_it(swarm: Tessera, url: str, look, end: Callable[[Terminal], None]) -> None:
+def test_signal_exits_and_restores_the_terminal(
+    swarm: Tessera, url: str, start_top, end: Callable[[Terminal], None]
+) -> None:
     """Ctrl-C and SIGTERM exit 0 and restore the terminal, also with a file store."""
-    top = look(url)
+    top = start_top(url)
     top.until("> asks")
     end(top)
-    assert top.process.wait(PATIENCE_SECONDS) == 0
+    assert top.process.wait(TIMEOUT_SECONDS) == 0
     assert termios.tcgetattr(top._slave) == top.settings
     top.until(without="Needs attention")
 
 
-def test_one_row_and_one_key_for_a_cause(store: Tessera, enqueue, url: str, look) -> None:
+def test_tasks_with_the_same_cause_share_a_row(store: Tessera, enqueue, url: str, start_top) -> None:
     """Tasks with the same error share a row, `r` requeues them all, and the queue stops counting them."""
     store.define_queue("q", max_attempts=1)
     for number in range(9):
@@ -198,7 +200,7 @@ def test_one_row_and_one_key_for_a_cause(store: Tessera, enqueue, url: str, look
         store.submit(
             task_id, store.claim("q", "ann").fencing_token, None, task_id, ok=False, error=f"E {number}"
         )
-    top = look(url)
+    top = start_top(url)
     top.until("> dead", "9 tasks: E 8", "r requeue all")
     top.press("r")
     lines = top.until("Requeued 9 tasks", "9 ready, 0 failed")
@@ -208,11 +210,13 @@ def test_one_row_and_one_key_for_a_cause(store: Tessera, enqueue, url: str, look
 @pytest.mark.parametrize(
     ("schema", "typed", "answer"), [("boolean", "Yes", True), ("boolean", "n", False), ("string", "no", "no")]
 )
-def test_yes_and_no(store: Tessera, enqueue, url: str, look, schema: str, typed: str, answer: object) -> None:
+def test_yes_and_no_follow_the_answer_schema(
+    store: Tessera, enqueue, url: str, start_top, schema: str, typed: str, answer: object
+) -> None:
     """Yes and no are booleans only if the question asks for one."""
     store.define_queue("q", heartbeat_seconds=60)
     store.ask(enqueue(), store.claim("q", "ann").fencing_token, "Publish?", answer_schema={"type": schema})
-    top = look(url)
+    top = start_top(url)
     top.until("> asks")
     top.press("a")
     top.until("Your answer")

@@ -8,7 +8,7 @@ import tessera
 
 
 @pytest.fixture
-def troubled(cli, store) -> list[str]:
+def dead_tasks(cli, store) -> list[str]:
     """Three dead tasks: two timeouts and one other error."""
     store.define_queue("fragile", max_attempts=1)
     dead = []
@@ -19,13 +19,13 @@ def troubled(cli, store) -> list[str]:
     return dead
 
 
-def test_requeue_what_timed_out(cli, store: tessera.Tessera, troubled: list[str]) -> None:
+def test_requeue_by_error_and_undo(cli, store: tessera.Tessera, dead_tasks: list[str]) -> None:
     """Failures are grouped by cause, a dry run changes nothing, and a requeue can be undone."""
-    told = cli("tasks", "failures").stdout
-    assert "timeout after 9 s" in told
-    assert "it broke" in told
-    which = ("--state", "dead", "--error", "timeout")
-    dry = cli("tasks", "requeue", *which, "--dry-run")
+    stdout = cli("tasks", "failures").stdout
+    assert "timeout after 9 s" in stdout
+    assert "it broke" in stdout
+    filters = ("--state", "dead", "--error", "timeout")
+    dry = cli("tasks", "requeue", *filters, "--dry-run")
     assert (dry.stdout, "2 tasks to requeue" in dry.stderr, "Task of timeout" in dry.stderr) == (
         "",
         True,
@@ -33,9 +33,9 @@ def test_requeue_what_timed_out(cli, store: tessera.Tessera, troubled: list[str]
     )
     assert store.count_tasks(state="ready") == 0
 
-    done = cli.json("tasks", "requeue", *which, "--yes")
+    done = cli.json("tasks", "requeue", *filters, "--yes")
 
-    assert sorted(done["requeued"]) == sorted(troubled[:2])
+    assert sorted(done["requeued"]) == sorted(dead_tasks[:2])
     assert cli("tasks", "find", "--state", "dead", "--unresolved", "--count").stdout == "1\n"
     assert "Undone: 2 cancelled" in cli("tasks", "undo", done["change_id"]).stdout
     assert cli("tasks", "find", "--state", "dead", "--unresolved", "--count").stdout == "3\n"
@@ -43,7 +43,7 @@ def test_requeue_what_timed_out(cli, store: tessera.Tessera, troubled: list[str]
     assert "it broke" not in cli("tasks", "failures").stdout
 
 
-def test_cancel_what_is_found_or_named(cli, store: tessera.Tessera, troubled: list[str]) -> None:
+def test_cancel_by_filter_or_id(cli, store: tessera.Tessera, dead_tasks: list[str]) -> None:
     """Without `--state`, all unfinished tasks are cancelled. Ids and filters cannot be combined."""
     ids = [store.enqueue(queue="fragile", kind="k", brief={}) for _ in range(3)]
     assert "1 cancelled." in cli("tasks", "cancel", ids[0], "--reason", "one").stdout
@@ -52,7 +52,7 @@ def test_cancel_what_is_found_or_named(cli, store: tessera.Tessera, troubled: li
     assert "only dead and cancelled" in cli("tasks", "requeue", "--state", "done", code=2).stderr
 
 
-def test_cancelling_all_starts_none(cli, store: tessera.Tessera) -> None:
+def test_bulk_cancel_starts_no_dependents(cli, store: tessera.Tessera) -> None:
     """Dependents and parents of cancelled tasks do not start when they are cancelled together."""
     store.define_queue("chain")
     first = store.enqueue(queue="chain", kind="k", brief={})
@@ -64,18 +64,18 @@ def test_cancelling_all_starts_none(cli, store: tessera.Tessera) -> None:
 
     cli("tasks", "cancel", "--queue", "chain", "--reason", "stop", "--yes")
 
-    assert {store.task(one).state for one in (first, last, parent, *children)} == {"cancelled"}
+    assert {store.task(task_id).state for task_id in (first, last, parent, *children)} == {"cancelled"}
 
 
-def test_who_works_and_what_it_costs(cli, store: tessera.Tessera, troubled: list[str]) -> None:
+def test_workers_and_costs(cli, store: tessera.Tessera, dead_tasks: list[str]) -> None:
     """`workers` lists leased tasks, and `costs` groups the costs."""
     store.enqueue(queue="fragile", kind="k", brief={"title": "dig"})
     lease = store.claim("fragile", "miner")
     store.register_job(lease.task_id, lease.fencing_token, "j", "model-1")
     store.update_job("j", cost_usd=1.25)
-    told = cli("workers").stdout
-    assert "miner" in told
-    assert "dig" in told
-    told = cli("costs", "--since", "1h").stdout
-    assert "1.25 USD for 1 model jobs" in told
-    assert "model-1" in told
+    stdout = cli("workers").stdout
+    assert "miner" in stdout
+    assert "dig" in stdout
+    stdout = cli("costs", "--since", "1h").stdout
+    assert "1.25 USD for 1 model jobs" in stdout
+    assert "model-1" in stdout

@@ -14,10 +14,10 @@ import pytest
 import tessera
 
 
-def corrupt(url: str, what: str) -> None:
+def corrupt(url: str, sql: str) -> None:
     """Corrupt the store by running SQL in another process."""
     code = "import apsw, sys; apsw.Connection(sys.argv[1]).execute(sys.argv[2])"
-    subprocess.run([sys.executable, "-c", code, url, what], check=True)
+    subprocess.run([sys.executable, "-c", code, url, sql], check=True)
 
 
 def test_verify(cli, enqueue) -> None:
@@ -26,11 +26,11 @@ def test_verify(cli, enqueue) -> None:
 
     assert cli("verify").stdout.splitlines()[-1] == "The store passed all checks."
     assert "briefs      1        0" in cli("verify").stdout
-    answer = cli.json("verify")
-    assert (answer["ok"], answer["findings"]) == (True, [])
+    report = cli.json("verify")
+    assert (report["ok"], report["findings"]) == (True, [])
 
 
-def test_verify_finds(cli, url, enqueue) -> None:
+def test_verify_reports_corruption(cli, url, enqueue) -> None:
     """A corrupt store exits 1 and reports its findings, as text with a next step and as JSON."""
     task_id = enqueue()
     corrupt(url, "update briefs set sha256 = 'x'")
@@ -43,7 +43,7 @@ def test_verify_finds(cli, url, enqueue) -> None:
     assert (finding["check"], finding["thing"]) == ("briefs", f"task {task_id}")
 
 
-def test_verify_makes_no_store(cli, tmp_path) -> None:
+def test_verify_does_not_create_a_store(cli, tmp_path) -> None:
     """Verifying or backing up a missing store fails and does not create it."""
     path = str(tmp_path / "no.db")
     for words in (["verify"], ["backup", "b.db"]):
@@ -51,7 +51,7 @@ def test_verify_makes_no_store(cli, tmp_path) -> None:
     assert not Path(path).exists()
 
 
-def test_a_bar_on_a_terminal(url, store, enqueue) -> None:
+def test_progress_bar_appears_only_on_a_terminal(url, store, enqueue) -> None:
     """A progress bar appears on standard error only if that is a terminal."""
     enqueue()
     command = [sys.executable, "-m", "tessera.cli.main", "verify", "--store", url]
@@ -83,56 +83,56 @@ def test_backup_and_restore(cli, url, store, enqueue, tmp_path) -> None:
     """A backup reports its last event. A restore reports what it changed and what to check."""
     task_id = enqueue()
     lease = store.claim("q", "w")
-    file, place = str(tmp_path / "b.db"), str(tmp_path / "new.db")
+    file, target = str(tmp_path / "b.db"), str(tmp_path / "new.db")
     assert "bytes, verified, up to event 3 at" in cli("backup", file).stdout
-    shown = cli("restore", file, "--store", place).stdout
+    shown = cli("restore", file, "--store", target).stdout
 
     assert "Leases released: 1." in shown
     assert "Earlier tokens are rejected" in shown
     assert "tessera keys list" in shown
-    with tessera.open(place) as restored:
+    with tessera.open(target) as restored:
         assert restored.claim("q", "w").fencing_token > lease.fencing_token
         assert restored.task(task_id).attempts == 2
-    assert cli.json("verify", "--store", place)["ok"]
+    assert cli.json("verify", "--store", target)["ok"]
 
 
-def test_force(cli, store, enqueue, tmp_path) -> None:
+def test_overwriting_needs_force(cli, store, enqueue, tmp_path) -> None:
     """Only `--force` replaces an existing file, and never a store in use.
 
     The replaced store's revocations carry over, so the output does not ask the user to check the API keys.
     """
     enqueue()
-    file, place = str(tmp_path / "b.db"), str(tmp_path / "new.db")
+    file, target = str(tmp_path / "b.db"), str(tmp_path / "new.db")
     cli("backup", file)
     assert "invalid_request: " in cli("backup", file, code=1).stderr
     assert cli.json("backup", file, "--force")["verified"]["ok"]
-    cli("restore", file, "--store", place)
-    assert "exists" in cli("restore", file, "--store", place, code=1).stderr
-    assert cli.json("restore", file, "--store", place, "--force")["replaced"]
-    assert "tessera keys list" not in cli("restore", file, "--store", place, "--force").stdout
+    cli("restore", file, "--store", target)
+    assert "exists" in cli("restore", file, "--store", target, code=1).stderr
+    assert cli.json("restore", file, "--store", target, "--force")["replaced"]
+    assert "tessera keys list" not in cli("restore", file, "--store", target, "--force").stdout
     assert "unavailable: the store is in use" in cli("restore", file, "--force", code=1).stderr
 
 
-def test_unsound(cli, url, enqueue, tmp_path) -> None:
+def test_corrupt_store_needs_the_unsound_flag(cli, url, enqueue, tmp_path) -> None:
     """A corrupt store is backed up or restored only with `--unsound`, and the output says so."""
     enqueue()
     corrupt(url, "update counts set dead = 1")
-    file, place = str(tmp_path / "b.db"), str(tmp_path / "new.db")
+    file, target = str(tmp_path / "b.db"), str(tmp_path / "new.db")
     assert "stored count of 1 dead" in cli("backup", file, code=1).stderr
     assert "FAILED verification" in cli("backup", file, "--unsound").stdout
-    assert "stored count of 1 dead" in cli("restore", file, "--store", place, code=1).stderr
-    assert "Restored " in cli("restore", file, "--unsound", "--store", place).stdout
+    assert "stored count of 1 dead" in cli("restore", file, "--store", target, code=1).stderr
+    assert "Restored " in cli("restore", file, "--unsound", "--store", target).stdout
     corrupt(url, "update counts set dead = 0")
 
 
 def test_restore_over_a_damaged_store(cli, store, tmp_path) -> None:
     """A damaged store is moved aside, and the output gives its new path."""
-    file, place = str(tmp_path / "b.db"), tmp_path / "new.db"
+    file, target = str(tmp_path / "b.db"), tmp_path / "new.db"
     cli("backup", file)
-    place.write_bytes(b"\x5a" * 9_000)
+    target.write_bytes(b"\x5a" * 9_000)
 
-    shown = cli("restore", file, "--force", "--store", str(place)).stdout
-    assert f"was moved to {place}.damaged-1." in shown
+    shown = cli("restore", file, "--force", "--store", str(target)).stdout
+    assert f"was moved to {target}.damaged-1." in shown
 
 
 def test_doctor(cli, url, store, enqueue) -> None:
@@ -159,18 +159,18 @@ def test_every_command_reports_a_damaged_store(tmp_path, cli, command) -> None:
         apsw.Connection(str(path)).execute("select * from sqlite_schema")
 
 
-def test_a_backup_is_a_file(cli, enqueue, tmp_path) -> None:
+def test_backup_rejects_devices_and_pipes(cli, enqueue, tmp_path) -> None:
     """A backup never replaces a device or a pipe, even with `--force`."""
     enqueue()
     os.mkfifo(tmp_path / "pipe")
     for name in (str(tmp_path / "pipe"), "/dev/null"):
-        refused = cli("backup", name, "--force", code=1)
-        assert f"{name} is a device, a pipe or a socket: specify a regular file" in refused.stderr
+        rejected = cli("backup", name, "--force", code=1)
+        assert f"{name} is a device, a pipe or a socket: specify a regular file" in rejected.stderr
     assert Path("/dev/null").is_char_device()
     assert (tmp_path / "pipe").is_fifo()
 
 
-def test_a_new_epoch_asks_at_a_terminal(store, enqueue, tmp_path) -> None:
+def test_new_epoch_needs_confirmation_on_a_terminal(store, enqueue, tmp_path) -> None:
     """On a terminal, a new epoch needs confirmation. Declining changes nothing."""
     enqueue()
     lease, url = store.claim("q", "w"), str(tmp_path / "copy.db")
@@ -182,16 +182,16 @@ def test_a_new_epoch_asks_at_a_terminal(store, enqueue, tmp_path) -> None:
             command, stdin=theirs, stdout=subprocess.PIPE, stderr=subprocess.PIPE
         ) as process:
             os.write(ours, reply)
-            _, words = process.communicate()
+            _, stderr = process.communicate()
         os.close(ours)
         os.close(theirs)
-        assert b"Release all leases" in words
+        assert b"Release all leases" in stderr
         assert process.returncode == code
         with tessera.open(url) as again:
             assert (again.task(lease.task_id).state == "ready") == (code == 0)
 
 
-def test_an_export_that_fails_leaves_the_one_before(cli, store, enqueue) -> None:
+def test_failed_export_keeps_the_previous_file(cli, store, enqueue) -> None:
     """A failed export keeps the previous file. A missing scope is detected before the first line."""
     enqueue()
     cli("export", "--output", "all.jsonl")
@@ -202,7 +202,7 @@ def test_an_export_that_fails_leaves_the_one_before(cli, store, enqueue) -> None
         next(store.as_key(store.issue_key(scopes=["admin"]).key).export())
 
 
-def test_an_export_lists_what_no_export_contains(cli, store, enqueue) -> None:
+def test_export_lists_the_data_it_omits(cli, store, enqueue) -> None:
     enqueue(brief={"picture": store.put_blob(b"used")})
     store.put_blob(b"unused")
     store.claim("q", "w")
@@ -216,7 +216,7 @@ def test_an_export_lists_what_no_export_contains(cli, store, enqueue) -> None:
     assert f"{listed}, feeds (1), blobs (1). Use" in cli("export", "q", "--blobs").stderr
 
 
-def test_whatever_is_left_out_gives_exit_code_1(cli, store, enqueue, tmp_path) -> None:
+def test_incomplete_export_exits_1(cli, store, enqueue, tmp_path) -> None:
     """The export is still written, and importing it also exits 1, so that a pipeline fails."""
     enqueue()
     store.define_workspace("ws_acme", "Acme")
@@ -262,7 +262,7 @@ def test_an_invalid_line_is_named(cli, enqueue, tmp_path, old: str, new: str, me
 
 
 @pytest.mark.parametrize(("line_end", "encoding"), [("\r", "utf-8"), ("\r\n", "utf-8-sig"), ("\n", "utf-16")])
-def test_an_export_that_another_program_has_saved(
+def test_import_accepts_other_encodings_and_line_endings(
     cli, enqueue, tmp_path, line_end: str, encoding: str
 ) -> None:
     task_id = enqueue(brief={"text": "naïve\u2028🙂"}, priority=5)

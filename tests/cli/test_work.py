@@ -21,7 +21,7 @@ WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
 TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"
 
 
-def test_brief_in_output_out(cli, store, enqueue) -> None:
+def test_brief_is_stdin_and_stdout_is_the_output(cli, store, enqueue) -> None:
     """The brief is the command's stdin, its JSON is the output, and one line reports it."""
     task_id = enqueue(brief={"n": 1})
 
@@ -34,7 +34,7 @@ def test_brief_in_output_out(cli, store, enqueue) -> None:
     assert len(stderr.splitlines()) == 1
 
 
-def test_quiet_says_nothing_about_success(cli, enqueue) -> None:
+def test_quiet_omits_successful_tasks(cli, enqueue) -> None:
     """`--quiet` omits the line for a successful task."""
     enqueue()
 
@@ -142,31 +142,31 @@ def test_output_over_the_limit_fails(cli, store, enqueue) -> None:
     assert store.task(task_id).last_error.startswith("the output was rejected: output: more than")
 
 
-def test_only_the_kinds_asked_for(cli, store, enqueue) -> None:
+def test_kind_option_filters_claims(cli, store, enqueue) -> None:
     """`--kind` narrows what is claimed, and `--once` ends after one task."""
     enqueue(kind="a")
-    one, two = enqueue(kind="b"), enqueue(kind="b")
+    first, second = enqueue(kind="b"), enqueue(kind="b")
 
     cli(*WORK, "--once", "--kind", "b", "--", "true")
 
-    assert store.task(one).state == "done"
+    assert store.task(first).state == "done"
     assert store.counts().queues["q"].ready == 2
-    assert store.task(two).state == "ready"
+    assert store.task(second).state == "ready"
 
 
-def test_parallel_commands_run_at_once(cli, store, enqueue, pipe) -> None:
-    """With `--parallel 2` two commands run at the same time: each of these waits for the other."""
-    one, two = enqueue(), enqueue()
+def test_parallel_commands_run_concurrently(cli, store, enqueue, pipe) -> None:
+    """With `--parallel 2`, two commands that wait for each other both finish."""
+    first, second = enqueue(), enqueue()
     meet = f"mkfifo {pipe.path}.2 2>/dev/null && exec cat {pipe.path}.2; echo 2 > {pipe.path}.2"
 
     cli(*WORK, "--parallel", "2", "--drain", "--", "sh", "-c", meet)
 
-    outputs = [store.results(task_id)[0].output for task_id in (one, two)]
+    outputs = [store.results(task_id)[0].output for task_id in (first, second)]
     assert sorted(outputs, key=str) == [2, None]
 
 
 @pytest.mark.parametrize(
-    ("act", "state"),
+    ("subcommand", "state"),
     [
         ('park "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" why', "waiting"),
         (
@@ -178,19 +178,19 @@ def test_parallel_commands_run_at_once(cli, store, enqueue, pipe) -> None:
         ('release "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN"', "ready"),
     ],
 )
-def test_a_command_that_hands_back_itself(cli, store, enqueue, act, state) -> None:
+def test_command_can_end_its_own_lease(cli, store, enqueue, subcommand, state) -> None:
     """A command can park, split, submit or release its own lease, and the worker adds nothing."""
     store.define_queue("later")
     task_id = enqueue()
 
-    stderr = cli(*WORK, "--once", "--", "sh", "-c", f"{TESSERA} {act} > /dev/null").stderr
+    stderr = cli(*WORK, "--once", "--", "sh", "-c", f"{TESSERA} {subcommand} > /dev/null").stderr
 
     assert stderr.startswith(f"handed back by the command: {task_id} ")
     assert store.task(task_id).state == state
     assert [result.idempotency_key for result in store.results(task_id)] in ([], [f"{task_id}:1"])
 
 
-def test_a_program_that_is_not_there_claims_nothing(cli, store, enqueue) -> None:
+def test_missing_program_claims_nothing(cli, store, enqueue) -> None:
     """A command that cannot be found is a usage error, and nothing is claimed."""
     task_id = enqueue()
 
@@ -198,7 +198,7 @@ def test_a_program_that_is_not_there_claims_nothing(cli, store, enqueue) -> None
     assert store.task(task_id).attempts == 0
 
 
-def test_a_program_that_cannot_start_keeps_the_task_whole(cli, store, enqueue, tmp_path) -> None:
+def test_program_that_cannot_start_counts_no_failure(cli, store, enqueue, tmp_path) -> None:
     """A command that this machine cannot run ends the worker; its lease is released without a failure."""
     broken = tmp_path / "broken"
     broken.write_bytes(b"\x7fELF")
@@ -240,7 +240,7 @@ def test_system_error_is_not_blamed_on_the_command() -> None:
     assert error.code == "internal"
 
 
-def test_a_failure_says_when_it_is_tried_again(cli, store, enqueue) -> None:
+def test_failure_shows_the_retry_time(cli, store, enqueue) -> None:
     """The line for a failed attempt shows when the task will be retried."""
     store.define_queue("q", backoff_base_seconds=600, backoff_cap_seconds=600)
     task_id = enqueue()
@@ -255,18 +255,18 @@ def test_a_failure_says_when_it_is_tried_again(cli, store, enqueue) -> None:
 
 def test_an_unknown_queue_ends_the_worker(cli) -> None:
     """A rejected claim stops the worker with the error's code."""
-    refused = cli("work", "absent", "--worker", "w", "--parallel", "2", "--", "true", code=1)
+    rejected = cli("work", "absent", "--worker", "w", "--parallel", "2", "--", "true", code=1)
 
-    assert refused.stderr.startswith("error: not_found: ")
+    assert rejected.stderr.startswith("error: not_found: ")
 
 
-def test_no_command_is_wrong_usage(cli) -> None:
+def test_missing_command_is_a_usage_error(cli) -> None:
     """A worker needs a command, and options of the command need `--` before them."""
     cli("work", "q", "--worker", "w", code=2)
     cli("work", "q", "--worker", "w", "sh", "-c", "true", code=2)
 
 
-def test_what_a_command_leaves_behind_ends_with_it(cli, store, enqueue, pipe) -> None:
+def test_background_processes_are_killed_when_the_command_exits(cli, store, enqueue, pipe) -> None:
     """A background process started by the command is killed when the command exits."""
     task_id = enqueue()
 
@@ -283,7 +283,7 @@ def test_an_outage_does_not_end_the_worker(store, enqueue, outage, capsys) -> No
         "q", Tessera(outage), name="w1", listener=TerminalReporter(quiet=False), poll_seconds=0.01
     )
     worker.handles()(command_handler.CommandHandler(("true",), {}))
-    outage.only, outage.times, outage.answers_get_lost = "claim", 1, True
+    outage.only, outage.times, outage.lose_responses = "claim", 1, True
 
     worker.run(drain=True)
 
@@ -294,21 +294,21 @@ def test_an_outage_does_not_end_the_worker(store, enqueue, outage, capsys) -> No
     assert (store.task(task_id).state, store.task(task_id).attempts) == ("done", 1)
 
 
-def test_a_lost_lease_ends_a_stubborn_command(cli, store, enqueue, pipe, monkeypatch) -> None:
+def test_lost_lease_kills_a_command_that_ignores_sigterm(cli, store, enqueue, pipe, monkeypatch) -> None:
     """A command that ignores SIGTERM after losing its lease is killed after the grace period."""
     monkeypatch.setattr(command_handler, "GRACE_SECONDS", 0.1)
     task_id = enqueue()
     cancel = f"{TESSERA} cancel $TESSERA_TASK_ID gone > /dev/null"
-    stay = f"trap '' TERM; exec 3>{pipe.path}; {cancel}; while :; do sleep 60; done"
+    ignore_sigterm = f"trap '' TERM; exec 3>{pipe.path}; {cancel}; while :; do sleep 60; done"
 
-    stderr = cli(*WORK, "--drain", "--", "sh", "-c", stay).stderr
+    stderr = cli(*WORK, "--drain", "--", "sh", "-c", ignore_sigterm).stderr
 
     pipe.wait_for_end()
     assert stderr.startswith(f"lost: {task_id} ")
     assert store.results(task_id) == []
 
 
-def test_json_of_a_lease_is_what_claim_prints(cli, store, enqueue) -> None:
+def test_lease_file_matches_claim_json(cli, store, enqueue) -> None:
     """The lease file holds the same model as `tessera claim --json`."""
     task_id = enqueue()
     cli(*WORK, "--once", "--", "sh", "-c", 'cat "$TESSERA_LEASE_FILE"')
@@ -340,7 +340,7 @@ def test_setup_failures_stop_the_worker_without_failing_tasks(cli, store, enqueu
     ] * 5
 
 
-def test_after_a_success_text_is_the_task_s_failure(cli, store, enqueue) -> None:
+def test_plain_text_fails_the_task_after_a_success(cli, store, enqueue) -> None:
     """Once the command has produced valid JSON, plain text counts as the task's failure."""
     store.define_queue("q", max_attempts=1)
     bad, good = enqueue(brief={"print": "text"}), enqueue(brief={"print": "json"})
@@ -391,11 +391,15 @@ def test_a_command_outlasts_the_longest_lease(cli, store, enqueue) -> None:
     """
     store.define_queue("q", heartbeat_seconds=1, miss_limit=3, lease_seconds=3)
     task_id = enqueue()
-    waits = 'echo begun >&2; while grep -q \'"fencing_token":1,\' "$TESSERA_LEASE_FILE"; do sleep 0.1; done'
-    tells = f'{TESSERA} heartbeat "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" >&2'
+    await_renewal = (
+        'echo begun >&2; while grep -q \'"fencing_token":1,\' "$TESSERA_LEASE_FILE"; do sleep 0.1; done'
+    )
+    heartbeat = f'{TESSERA} heartbeat "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" >&2'
 
     with ThreadPoolExecutor(1) as threads:
-        worked = threads.submit(cli, *WORK, "--once", "--", "sh", "-c", f"{waits}; {tells} && echo 3")
+        worked = threads.submit(
+            cli, *WORK, "--once", "--", "sh", "-c", f"{await_renewal}; {heartbeat} && echo 3"
+        )
         while store.task(task_id).state == "ready" and not worked.done():
             time.sleep(0.05)
         store.define_queue("q", lease_seconds=600, heartbeat_seconds=60)  # for the second lease

@@ -15,24 +15,24 @@ from tessera.testing import serving
 
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
 TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"
-END_SECONDS = 20
+EXIT_TIMEOUT_SECONDS = 20
 
 
-def end(process: subprocess.Popen[str]) -> str:
+def wait_for_exit(process: subprocess.Popen[str]) -> str:
     """Wait for the process to exit successfully and return its stderr."""
-    _, stderr = process.communicate(timeout=END_SECONDS)
+    _, stderr = process.communicate(timeout=EXIT_TIMEOUT_SECONDS)
     assert process.returncode == 0, stderr
     return stderr
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_releases_what_runs(cli, store, enqueue, pipe, number) -> None:
+def test_signal_releases_running_tasks(cli, store, enqueue, pipe, number) -> None:
     """SIGTERM and Ctrl-C end the command, release its lease without a failure, and exit 0."""
     task_id = enqueue()
     with cli.process(*WORK, "--", "sh", "-c", f"exec 3>{pipe.path}; echo on >&3; sleep 60") as worker:
         assert pipe.line() == "on"
         worker.send_signal(number)
-        stderr = end(worker)
+        stderr = wait_for_exit(worker)
 
     pipe.wait_for_end()
     task = store.task(task_id)
@@ -40,7 +40,7 @@ def test_a_signal_releases_what_runs(cli, store, enqueue, pipe, number) -> None:
     assert stderr.startswith(f"released: {task_id} ")
 
 
-def test_a_killed_worker_takes_its_commands_along(cli, enqueue, pipe, tmp_path) -> None:
+def test_killing_the_worker_kills_its_commands(cli, enqueue, pipe, tmp_path) -> None:
     """SIGKILL of the worker kills each command's process group, and the next worker removes their files."""
     temporary = tmp_path / "temporary"
     temporary.mkdir()
@@ -56,14 +56,14 @@ def test_a_killed_worker_takes_its_commands_along(cli, enqueue, pipe, tmp_path) 
                 if event["type"] == "heartbeat":
                     tasks.discard(event["task_id"])
         worker.kill()
-        worker.wait(END_SECONDS)
+        worker.wait(EXIT_TIMEOUT_SECONDS)
 
     pipe.wait_for_end()
     assert not written.exists()
     assert len(list(temporary.iterdir())) == 2
     cli("queues", "define", "idle")
     with cli.process("work", "idle", "--worker", "w2", "--drain", "--", "true") as worker:
-        end(worker)
+        wait_for_exit(worker)
     assert list(temporary.iterdir()) == []
 
 
@@ -73,33 +73,33 @@ def test_a_signal_wakes_an_idle_worker(cli, enqueue) -> None:
     with cli.process("work", "q", "--worker", "w1", "--poll", "600", "--", "true") as worker:
         assert worker.stderr.readline().startswith("done: ")
         worker.terminate()
-        end(worker)
+        wait_for_exit(worker)
 
 
-def test_a_second_signal_kills_what_runs(cli, store, enqueue, pipe) -> None:
+def test_second_signal_kills_running_commands(cli, store, enqueue, pipe) -> None:
     """A second signal kills a command that ignores SIGTERM and releases its task."""
     task_id = enqueue()
-    stay = f"trap '' TERM; exec 3>{pipe.path}; echo on >&3; while :; do sleep 60; done"
-    with cli.process(*WORK, "--", "sh", "-c", stay) as worker:
+    ignore_sigterm = f"trap '' TERM; exec 3>{pipe.path}; echo on >&3; while :; do sleep 60; done"
+    with cli.process(*WORK, "--", "sh", "-c", ignore_sigterm) as worker:
         assert pipe.line() == "on"
         worker.send_signal(signal.SIGTERM)
         worker.send_signal(signal.SIGINT)
-        stderr = end(worker)
+        stderr = wait_for_exit(worker)
 
     pipe.wait_for_end()
     assert stderr.startswith(f"released: {task_id} ")
     assert store.task(task_id).failures == 0
 
 
-def test_a_signal_leaves_no_command_of_any_slot(cli, store, enqueue, pipe) -> None:
-    """With several slots every command ends and every lease is released."""
+def test_signal_terminates_all_parallel_commands(cli, store, enqueue, pipe) -> None:
+    """With `--parallel`, a signal terminates every command and releases every lease."""
     tasks = [enqueue() for _ in range(3)]
     with cli.process(
         *WORK, "--parallel", "3", "--", "sh", "-c", f"exec 3>{pipe.path}; echo on >&3; sleep 60"
     ) as worker:
         assert [pipe.line() for _ in tasks] == ["on"] * 3
         worker.terminate()
-        stderr = end(worker)
+        stderr = wait_for_exit(worker)
 
     pipe.wait_for_end()
     assert stderr.count("released: ") == 3
@@ -114,7 +114,7 @@ def test_a_lost_lease_ends_the_command(cli, store, enqueue, pipe) -> None:
         assert pipe.line() == "on"
         following = enqueue()
         store.cancel(lost, "no longer needed")
-        stderr = end(worker).splitlines()
+        stderr = wait_for_exit(worker).splitlines()
 
     pipe.wait_for_end()
     assert stderr[0].startswith(f"lost: {lost} ")
@@ -122,11 +122,11 @@ def test_a_lost_lease_ends_the_command(cli, store, enqueue, pipe) -> None:
     assert (store.results(lost), store.task(following).state) == ([], "done")
 
 
-def test_heartbeats_keep_a_long_command_s_lease(cli, store, enqueue, tmp_path) -> None:
+def test_heartbeats_keep_the_lease_of_a_long_command(cli, store, enqueue, tmp_path) -> None:
     """Heartbeats keep the lease of a command that runs past the initial expiry."""
     store.define_queue("q", miss_limit=1)
     task_id = enqueue()
-    heartbeats = 3  # at half a second each: past the one second that the lease would live
+    heartbeats = 3  # half a second apart, so they outlast the one-second lease
     go = tmp_path / "go"
     os.mkfifo(go)
     with cli.process(*WORK, "--once", "--", "cat", str(go)) as worker:
@@ -135,7 +135,7 @@ def test_heartbeats_keep_a_long_command_s_lease(cli, store, enqueue, tmp_path) -
                 heartbeats -= '"heartbeat"' in log.stdout.readline()
         assert store.claim("q", "thief") is None
         go.write_text("1")
-        stderr = end(worker)
+        stderr = wait_for_exit(worker)
 
     assert stderr.startswith(f"done: {task_id} ")
 
@@ -148,7 +148,7 @@ def test_a_command_may_finish_after_handing_back(cli, store, enqueue, pipe) -> N
     keep_running = f"sleep 1; echo end > {pipe.path}"
     with cli.process(*WORK, "--once", "--", "sh", "-c", f"{park}; {keep_running}") as worker:
         assert pipe.line() == "end"
-        stderr = end(worker)
+        stderr = wait_for_exit(worker)
 
     assert stderr.startswith(f"handed back by the command: {task_id} ")
     assert store.task(task_id).parks == 1
@@ -161,14 +161,14 @@ def test_lost_result_is_reported_and_sets_the_exit_code(cli, store, enqueue, url
     key.write_text(store.issue_key(queues=["q"], effect_classes=["read"]).key)
     with serving(url) as service:
         stop = f"kill -STOP {service.process.pid}; echo 1"
-        place = ("--store", service.url, "--key-file", str(key))
-        with cli.process(*WORK, *place, "--", "sh", "-c", stop) as worker:
+        store_options = ("--store", service.url, "--key-file", str(key))
+        with cli.process(*WORK, *store_options, "--", "sh", "-c", stop) as worker:
             stderr = worker.stderr.readline()
             worker.send_signal(signal.SIGTERM)
             worker.send_signal(signal.SIGINT)
-            _, then = worker.communicate(timeout=END_SECONDS)
+            _, later_stderr = worker.communicate(timeout=EXIT_TIMEOUT_SECONDS)
         service.process.send_signal(signal.SIGCONT)
 
     assert stderr.startswith(f"could not submit task {task_id} (the store is not responding); retrying")
-    assert "the store did not respond before the worker stopped" in then
+    assert "the store did not respond before the worker stopped" in later_stderr
     assert worker.returncode == 1

@@ -18,7 +18,7 @@ GRANT = {"effect_classes": ["read", "write-internal", "write-repo"], "scopes": [
 
 
 @pytest.fixture(autouse=True)
-def _no_key_around(monkeypatch: pytest.MonkeyPatch) -> None:
+def _isolated_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep the environment's API key and store out of the tests."""
     monkeypatch.delenv("TESSERA_KEY", raising=False)
     monkeypatch.delenv("TESSERA_STORE", raising=False)
@@ -55,19 +55,19 @@ def client(service: Service, key: str) -> Iterator[tessera.Client]:
 
 
 @dataclass
-class StandIn:
+class FakeServer:
     """A scripted HTTP server that records one request per connection.
 
-    For each request it performs the next of `acts`: send those bytes, or disconnect for None. The last one
+    Each request gets the next entry of `responses`: bytes to send, or None to disconnect. The last entry
     repeats.
     """
 
     url: str
-    acts: list[bytes | None] = field(default_factory=list)
+    responses: list[bytes | None] = field(default_factory=list)
     requests: list[bytes] = field(default_factory=list)
 
-    def heads(self, name: str) -> list[str]:
-        """The value of a header in each request."""
+    def header_values(self, name: str) -> list[str]:
+        """Return the value of a header in each request."""
         found = []
         for request in self.requests:
             lines = request.split(b"\r\n\r\n")[0].decode().split("\r\n")[1:]
@@ -90,9 +90,9 @@ def _read(connection: socket.socket) -> bytes:
 
 
 @pytest.fixture
-def stand_in() -> Iterator[StandIn]:
+def fake_server() -> Iterator[FakeServer]:
     listener = socket.create_server(("127.0.0.1", 0))
-    peer = StandIn(f"http://127.0.0.1:{listener.getsockname()[1]}")
+    server = FakeServer(f"http://127.0.0.1:{listener.getsockname()[1]}")
 
     def serve() -> None:
         while True:
@@ -101,14 +101,14 @@ def stand_in() -> Iterator[StandIn]:
             except OSError:
                 return
             with connection:
-                peer.requests.append(_read(connection))
-                act = peer.acts.pop(0) if len(peer.acts) > 1 else peer.acts[0]
-                if act is not None:
-                    connection.sendall(act)
+                server.requests.append(_read(connection))
+                response = server.responses.pop(0) if len(server.responses) > 1 else server.responses[0]
+                if response is not None:
+                    connection.sendall(response)
 
     thread = threading.Thread(target=serve, daemon=True)
     thread.start()
-    yield peer
+    yield server
     listener.shutdown(socket.SHUT_RDWR)
     listener.close()
     thread.join()
@@ -122,7 +122,7 @@ def reply(status: int, body: bytes = b"", *, kind: str = "application/json", **h
 
 
 @pytest.fixture
-def answer() -> Callable[..., bytes]:
+def http_response() -> Callable[..., bytes]:
     return reply
 
 

@@ -70,13 +70,13 @@ def test_a_key_is_never_an_argument(run) -> None:
     assert [name for name in names if "--key " in run(name, "--help").stdout] == []
 
 
-def test_a_program_works_for_a_service(run, service, key, tmp_path: Path) -> None:
+def test_work_command_runs_against_a_service(run, service, key, tmp_path: Path) -> None:
     """`tessera work` processes a service's tasks and passes the URL and key on to its command."""
     run("queues", "define", "work")
     task_id = json.loads(run("enqueue", "work", "k", "{}", "--json").stdout)["task_id"]
     file = tmp_path / "key"
     file.write_text(key)
-    parks = f'{sys.executable} -m tessera.cli.main park "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" why'
+    park = f'{sys.executable} -m tessera.cli.main park "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" why'
     worked = subprocess.run(
         [
             sys.executable,
@@ -94,7 +94,7 @@ def test_a_program_works_for_a_service(run, service, key, tmp_path: Path) -> Non
             "--",
             "sh",
             "-c",
-            f"cd / && {parks}",
+            f"cd / && {park}",
         ],
         cwd=tmp_path,
         env={**os.environ, "PYTHONWARNINGS": "error"},

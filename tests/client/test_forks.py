@@ -22,23 +22,23 @@ CALLS = 25
 
 def _in_child(work: Callable[[], str]) -> tuple[int, int]:
     """Fork a child that writes the result of `work` to a pipe. Return its pid and the pipe."""
-    reads, writes = os.pipe()
+    read_fd, write_fd = os.pipe()
     pid = os.fork()
     if pid == 0:
-        os.close(reads)
+        os.close(read_fd)
         try:
             output = work()
         except BaseException as error:
             output = repr(error)
-        os.write(writes, output.encode())
+        os.write(write_fd, output.encode())
         os._exit(0)
-    os.close(writes)
-    return pid, reads
+    os.close(write_fd)
+    return pid, read_fd
 
 
 def _output_of(child: tuple[int, int]) -> str:
-    pid, reads = child
-    with os.fdopen(reads) as pipe:
+    pid, read_fd = child
+    with os.fdopen(read_fd) as pipe:
         output = pipe.read()
     os.waitpid(pid, 0)
     return output
@@ -54,11 +54,11 @@ def test_forked_processes_get_their_own_responses(service: Service, owner: Tesse
             for n in range(CALLS):
                 store = f"fork-{name}-{n}"
                 assert client.put_record(store, "k", name).store == store
-            return "well"
+            return "ok"
 
-        children = [_in_child(partial(calls, str(place))) for place in range(CHILDREN)]
-        assert calls("parent") == "well"
-        assert [_output_of(child) for child in children] == ["well"] * CHILDREN
+        children = [_in_child(partial(calls, str(index))) for index in range(CHILDREN)]
+        assert calls("parent") == "ok"
+        assert [_output_of(child) for child in children] == ["ok"] * CHILDREN
         assert client.queues() is not None
 
 
@@ -71,13 +71,13 @@ def test_forked_async_clients_get_their_own_responses(service: Service, owner: T
         for n in range(CALLS):
             store = f"fork-on-a-loop-{name}-{n}"
             assert (await client.put_record(store, "k", name)).store == store
-        return "well"
+        return "ok"
 
     async def parent() -> None:
         await client.queues()  # open a connection before forking
         children = [_in_child(lambda n=n: asyncio.run(calls(str(n)))) for n in range(CHILDREN)]
-        assert await calls("parent") == "well"
-        assert [_output_of(child) for child in children] == ["well"] * CHILDREN
+        assert await calls("parent") == "ok"
+        assert [_output_of(child) for child in children] == ["ok"] * CHILDREN
         assert await client.queues() is not None
         await client.close()
 
@@ -89,12 +89,12 @@ def test_a_closed_client_stays_closed_in_a_child(service: Service) -> None:
     client = tessera.Client(service.url, key="none")
     client.close()
 
-    def ask() -> str:
-        with pytest.raises(tessera.TesseraError) as refused:
+    def query() -> str:
+        with pytest.raises(tessera.TesseraError) as rejected:
             client.queues()
-        return str(refused.value)
+        return str(rejected.value)
 
-    assert _output_of(_in_child(ask)) == "the client is closed"
+    assert _output_of(_in_child(query)) == "the client is closed"
 
 
 def test_forked_children_generate_distinct_ids() -> None:

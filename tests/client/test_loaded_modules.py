@@ -53,7 +53,9 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
     ],
     ids=lambda command: command[0],
 )
-def test_a_command_loads_what_it_needs(path, owner, service, key, command: tuple[str, ...]) -> None:
+def test_command_imports_only_the_modules_it_needs(
+    path, owner, service, key, command: tuple[str, ...]
+) -> None:
     """A file needs only one operation and the engine. A service needs neither."""
     owner.define_queue("loads")
     titles = {"recall"} if command[0] == "enqueue" else set()  # the title is derived from the brief

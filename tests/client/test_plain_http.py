@@ -28,18 +28,18 @@ REQUESTS: list[tuple[str, dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.parametrize(("verb", "fields"), REQUESTS)
-def test_the_service_sees_no_difference(stand_in, answer, world: World, verb: str, fields) -> None:
+@pytest.mark.parametrize(("operation", "fields"), REQUESTS)
+def test_requests_match_httpx(fake_server, http_response, world: World, operation: str, fields) -> None:
     """A request matches the one that httpx sends, apart from header order."""
     runtime = world.runtime()
-    wire = Wire(f"{stand_in.url}/base", Key("the-key"), runtime)
-    sent = wire.request(verb, strict_json(fields))
-    stand_in.acts[:] = [answer(200)]
+    wire = Wire(f"{fake_server.url}/base", Key("the-key"), runtime)
+    sent = wire.request(operation, strict_json(fields))
+    fake_server.responses[:] = [http_response(200)]
 
     for http in (PlainHttp(wire.url, runtime), HttpxHttp(wire, None)):
         assert http.exchange(sent).status == 200
         http.close()
-    ours, theirs = (request.partition(b"\r\n\r\n") for request in stand_in.requests)
+    ours, theirs = (request.partition(b"\r\n\r\n") for request in fake_server.requests)
     (first, *headers), (their_first, *their_headers) = (head.split(b"\r\n") for head, *_ in (ours, theirs))
     assert first == their_first
     assert sorted(line.lower() for line in headers) == sorted(line.lower() for line in their_headers)
@@ -66,12 +66,12 @@ def test_the_service_sees_no_difference(stand_in, answer, world: World, verb: st
     ],
     ids=map(str, range(10)),
 )
-def test_answers_are_read_as_httpx_reads_them(stand_in, world: World, response: bytes, failure: str) -> None:
+def test_responses_are_parsed_as_in_httpx(fake_server, world: World, response: bytes, failure: str) -> None:
     """Both clients handle each framing and encoding, and a missing response, in the same way."""
     runtime = world.runtime()
-    wire = Wire(stand_in.url, None, runtime)
+    wire = Wire(fake_server.url, None, runtime)
     sent = wire.request("counts", b"{}")
-    stand_in.acts[:] = [response or None]
+    fake_server.responses[:] = [response or None]
 
     for http in (PlainHttp(wire.url, runtime), HttpxHttp(wire, None)):
         if failure:
@@ -82,7 +82,7 @@ def test_answers_are_read_as_httpx_reads_them(stand_in, world: World, response: 
         http.close()
 
 
-def test_a_connection_is_used_again_while_it_lasts(client: Tessera, service, key, world: World) -> None:
+def test_connection_is_reused_until_idle_or_closed(client: Tessera, service, key, world: World) -> None:
     """Calls share a connection until it has been idle for too long or the service closes it."""
     with tessera.Client(service.url, key, runtime=world.runtime()) as own:
         http = own.door._connections.current()

@@ -19,29 +19,29 @@ def _no_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("name", ["HTTP_PROXY", "http_proxy", "ALL_PROXY"])
-def test_a_service_on_this_machine_is_asked_directly(client, stand_in, monkeypatch, name) -> None:
+def test_local_service_bypasses_the_proxy(client, fake_server, monkeypatch, name) -> None:
     """The proxy receives no request, so it never sees the key."""
-    monkeypatch.setenv(name, stand_in.url)
+    monkeypatch.setenv(name, fake_server.url)
     with tessera.Client(client.url, "a-key") as behind:
         assert behind.health().time
 
-    assert stand_in.requests == []
+    assert fake_server.requests == []
 
 
-def test_a_service_elsewhere_is_asked_through_the_proxy(stand_in, answer, monkeypatch) -> None:
+def test_remote_service_uses_the_proxy(fake_server, http_response, monkeypatch) -> None:
     """A remote service is reached through the configured proxy."""
-    monkeypatch.setenv("HTTP_PROXY", stand_in.url)
-    stand_in.acts = [answer(200, b'{"queues": [], "next": null}')]
+    monkeypatch.setenv("HTTP_PROXY", fake_server.url)
+    fake_server.responses = [http_response(200, b'{"queues": [], "next": null}')]
     with tessera.Client("http://tessera.example", "a-key") as client:
         assert client.queues() == []
 
-    assert stand_in.requests[0].startswith(b"GET http://tessera.example/v1/queues")
+    assert fake_server.requests[0].startswith(b"GET http://tessera.example/v1/queues")
 
 
 @pytest.mark.parametrize(
     "value", ["socks4://127.0.0.1:1", "http://[::1", "http://127.0.0.1:port", "http://:3128"]
 )
-def test_a_value_that_names_no_proxy_is_refused_with_a_sentence(monkeypatch, value) -> None:
+def test_invalid_proxy_url_is_rejected(monkeypatch, value) -> None:
     """The error names the variable but not its value, which may contain a password."""
     monkeypatch.setenv("ALL_PROXY", value)
     with pytest.raises(InvalidRequest, match="ALL_PROXY is not a valid proxy URL") as raised:
@@ -70,7 +70,7 @@ def test_a_value_that_names_no_proxy_is_refused_with_a_sentence(monkeypatch, val
         ("", "http://tessera.example", False),
     ],
 )
-def test_no_proxy_leaves_hosts_out(monkeypatch, no_proxy, url, direct) -> None:
+def test_no_proxy_excludes_hosts(monkeypatch, no_proxy, url, direct) -> None:
     """`NO_PROXY` matches names, domains, addresses and networks as curl does."""
     monkeypatch.setenv("HTTP_PROXY", "proxy.example:3128")
     monkeypatch.setenv("NO_PROXY", no_proxy)

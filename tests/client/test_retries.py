@@ -30,36 +30,38 @@ def problem(error: TesseraError) -> bytes:
 
 
 @pytest.fixture
-def client(stand_in, world: World):
-    with tessera.Client(stand_in.url, "the-key", runtime=world.runtime(), retries=3) as client:
+def client(fake_server, world: World):
+    with tessera.Client(fake_server.url, "the-key", runtime=world.runtime(), retries=3) as client:
         yield client
 
 
-def test_definite_error_is_retried_after_retry_after(client, stand_in, answer, world) -> None:
+def test_definite_error_is_retried_after_retry_after(client, fake_server, http_response, world) -> None:
     """Any operation is retried after a definite `unavailable`, following Retry-After plus a backoff."""
-    busy = answer(503, problem(Unavailable(definite=True)), kind="application/problem+json", Retry_After="2")
-    stand_in.acts[:] = [busy, answer(201, ENQUEUED)]
+    busy = http_response(
+        503, problem(Unavailable(definite=True)), kind="application/problem+json", Retry_After="2"
+    )
+    fake_server.responses[:] = [busy, http_response(201, ENQUEUED)]
 
     assert client.enqueue(SPEC) == "t_1"
-    assert len(stand_in.requests) == 2
+    assert len(fake_server.requests) == 2
     assert 2_000_000 < world.elapsed_us <= 2_100_000
 
 
-def test_async_client_retries(stand_in, answer, world) -> None:
+def test_async_client_retries(fake_server, http_response, world) -> None:
     """The async client also retries, without blocking its event loop."""
-    busy = answer(429, problem(RateLimited()), kind="application/problem+json")
-    stand_in.acts[:] = [busy, busy, answer(201, ENQUEUED)]
+    busy = http_response(429, problem(RateLimited()), kind="application/problem+json")
+    fake_server.responses[:] = [busy, busy, http_response(201, ENQUEUED)]
 
     async def enqueue() -> str:
-        async with tessera.AsyncClient(stand_in.url, "the-key", runtime=world.runtime()) as client:
+        async with tessera.AsyncClient(fake_server.url, "the-key", runtime=world.runtime()) as client:
             return await client.enqueue(SPEC)
 
     assert asyncio.run(enqueue()) == "t_1"
-    assert len(stand_in.requests) == 3
+    assert len(fake_server.requests) == 3
 
 
 @pytest.mark.parametrize(
-    ("act", "times"),
+    ("call", "times"),
     [
         (lambda client: client.enqueue(SPEC), 1),
         (lambda client: client.enqueue(SPEC, task_id="t_1"), 4),
@@ -78,38 +80,40 @@ def test_async_client_retries(stand_in, answer, world) -> None:
         (lambda client: client.counts(), 4),
     ],
 )  # fmt: skip
-def test_only_idempotent_requests_are_retried_after_a_disconnect(client, stand_in, act, times) -> None:
+def test_only_idempotent_requests_are_retried_after_a_disconnect(client, fake_server, call, times) -> None:
     """After a disconnect, only idempotent requests are retried, and the error is not definite."""
-    stand_in.acts[:] = [None]
+    fake_server.responses[:] = [None]
 
     with pytest.raises(Unavailable) as raised:
-        act(client)
+        call(client)
     assert not raised.value.definite
-    assert len(stand_in.requests) == times
-    assert len(set(stand_in.requests)) == 1  # a claim keeps its idempotency key
+    assert len(fake_server.requests) == times
+    assert len(set(fake_server.requests)) == 1  # a claim keeps its idempotency key
 
 
-def test_each_claim_gets_an_idempotency_key(client, stand_in, answer) -> None:
+def test_each_claim_gets_an_idempotency_key(client, fake_server, http_response) -> None:
     """Each claim gets a new idempotency key unless the caller provides one."""
-    stand_in.acts[:] = [answer(204, Retry_After="7")]
+    fake_server.responses[:] = [http_response(204, Retry_After="7")]
 
     client.claim("q", "w"), client.claim("q", "w")
     assert client.claim_or_wait("q", "w", idempotency_key="mine").retry_after_seconds == 7
-    one, two, three = stand_in.heads("idempotency-key")
-    assert one != two
-    assert three == "mine"
-    assert b"idempotency_key" not in b"".join(stand_in.requests)
+    first, second, third = fake_server.header_values("idempotency-key")
+    assert first != second
+    assert third == "mine"
+    assert b"idempotency_key" not in b"".join(fake_server.requests)
 
 
-def test_permanent_errors_are_not_retried(client, stand_in, answer) -> None:
+def test_permanent_errors_are_not_retried(client, fake_server, http_response) -> None:
     """Conflicts, permission errors and internal errors are raised without a retry."""
     for error in (StaleLease("too late"), Forbidden(), TesseraError()):
-        stand_in.acts[:] = [answer(error.status, problem(error), kind="application/problem+json")]
-        stand_in.requests.clear()
+        fake_server.responses[:] = [
+            http_response(error.status, problem(error), kind="application/problem+json")
+        ]
+        fake_server.requests.clear()
         with pytest.raises(type(error)) as raised:
             client.heartbeat("t_1", 1)
         assert (raised.value.code, raised.value.detail) == (error.code, error.detail)
-        assert len(stand_in.requests) == 1
+        assert len(fake_server.requests) == 1
 
 
 def test_refused_connection_is_definite(world, unreachable_url) -> None:
@@ -134,10 +138,12 @@ def test_refused_connection_is_definite(world, unreachable_url) -> None:
         ((429, b"slow down"), "rate_limited"),
     ],
 )
-def test_foreign_responses_are_recognized(client, stand_in, answer, unreachable_url, reply, code) -> None:
+def test_foreign_responses_are_recognized(
+    client, fake_server, http_response, unreachable_url, reply, code
+) -> None:
     """A response that is not from Tessera is reported as such, and redirects are not followed."""
     status, body = reply
-    stand_in.acts[:] = [answer(status, body, kind="text/html", Location=f"{unreachable_url}/")]
+    fake_server.responses[:] = [http_response(status, body, kind="text/html", Location=f"{unreachable_url}/")]
 
     with pytest.raises(TesseraError) as raised:
         client.counts()
@@ -146,18 +152,26 @@ def test_foreign_responses_are_recognized(client, stand_in, answer, unreachable_
 
 
 @pytest.mark.parametrize("status", [520, 522, 524, 530])
-def test_cloudflare_s_origin_errors_are_retried_where_that_is_safe(client, stand_in, answer, status) -> None:
+def test_cloudflare_origin_errors_are_retried_if_idempotent(
+    client, fake_server, http_response, status
+) -> None:
     """The service may have received the request, so only an idempotent one is sent again."""
-    stand_in.acts[:] = [answer(status, b"error code: 1033", kind="text/plain"), answer(201, ENQUEUED)]
+    fake_server.responses[:] = [
+        http_response(status, b"error code: 1033", kind="text/plain"),
+        http_response(201, ENQUEUED),
+    ]
     assert client.enqueue(SPEC, task_id="t_1") == "t_1"
 
-    stand_in.acts[:] = [answer(status, b"error code: 1033", kind="text/plain"), answer(201, ENQUEUED)]
+    fake_server.responses[:] = [
+        http_response(status, b"error code: 1033", kind="text/plain"),
+        http_response(201, ENQUEUED),
+    ]
     with pytest.raises(Unavailable) as error:
         client.enqueue(SPEC)
     assert not error.value.definite
 
 
-def test_unknown_response_fields_are_ignored(client, stand_in, answer) -> None:
+def test_unknown_response_fields_are_ignored(client, fake_server, http_response) -> None:
     """Unknown response fields are ignored at any depth, so workers keep running through an upgrade."""
     counts = dict.fromkeys(("ready", "leased", "waiting", "done", "dead", "cancelled"), 0)
     counts_response = {
@@ -165,19 +179,21 @@ def test_unknown_response_fields_are_ignored(client, stand_in, answer) -> None:
         "queues": {"q": {**counts, "lost": 7}},
         "node": "n1",
     }
-    stand_in.acts[:] = [answer(200, json.dumps(counts_response).encode())]
+    fake_server.responses[:] = [http_response(200, json.dumps(counts_response).encode())]
 
     assert client.counts().queues["q"].ready == 0
 
 
-def test_corrupt_downloads_are_rejected(client, stand_in, answer) -> None:
+def test_corrupt_downloads_are_rejected(client, fake_server, http_response) -> None:
     """A downloaded blob is checked against its hash and fetched again on a mismatch."""
     sha256 = hashlib.sha256(b"whole").hexdigest()
-    good, bad = (answer(200, body, kind="text/plain", ETag=f'"{sha256}"') for body in (b"whole", b"hole"))
-    stand_in.acts[:] = [bad, good]
+    good, bad = (
+        http_response(200, body, kind="text/plain", ETag=f'"{sha256}"') for body in (b"whole", b"hole")
+    )
+    fake_server.responses[:] = [bad, good]
 
     assert client.get_blob(sha256) == b"whole"
-    stand_in.acts[:] = [bad]
+    fake_server.responses[:] = [bad]
     with pytest.raises(Unavailable, match="do not match their hash"):
         client.get_blob(sha256)
 
@@ -187,23 +203,23 @@ def test_corrupt_downloads_are_rejected(client, stand_in, answer) -> None:
     [bytes(BLOB_BYTES_MAX + 1), io.BytesIO(bytes(BLOB_BYTES_MAX + 1)), io.StringIO("x")],
     ids=["bytes", "file", "text"],
 )
-def test_bytes_that_cannot_be_put_are_not_sent(client, stand_in, data) -> None:
+def test_invalid_uploads_are_not_sent(client, fake_server, data) -> None:
     """Oversized and non-binary uploads are rejected by the client."""
     with pytest.raises(InvalidRequest, match="body: "):
         client.put_blob(data)
-    assert stand_in.requests == []
+    assert fake_server.requests == []
 
 
 def test_backoff_is_capped_and_retries_are_limited() -> None:
     """The backoff doubles up to a cap. Retry-After is honoured unless it exceeds 30 seconds."""
     retry_policy = RetryPolicy(retries=9)
-    most = [
+    longest_delays = [
         retry_policy.pause(Unavailable(definite=True), False, tried, lambda _, high: high)
         for tried in range(1, 11)
     ]
-    assert most == [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0, 5.0, None]
-    asked = [RateLimited(retry_after_seconds=seconds) for seconds in (3, 31)]
-    assert [retry_policy.pause(one, False, 1, lambda low, _: low) for one in asked] == [3.05, None]
+    assert longest_delays == [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0, 5.0, None]
+    rate_limits = [RateLimited(retry_after_seconds=seconds) for seconds in (3, 31)]
+    assert [retry_policy.pause(error, False, 1, lambda low, _: low) for error in rate_limits] == [3.05, None]
 
 
 def test_idempotent_operations_exist() -> None:
@@ -211,7 +227,7 @@ def test_idempotent_operations_exist() -> None:
     assert all(not SURFACE[name].reads for name in IDEMPOTENT)
 
 
-def test_a_client_outlives_a_service(tmp_path: Path) -> None:
+def test_client_survives_a_service_restart(tmp_path: Path) -> None:
     """A client reconnects to a restarted service, and nothing is lost or duplicated."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as owner:
@@ -223,21 +239,21 @@ def test_a_client_outlives_a_service(tmp_path: Path) -> None:
             client.enqueue(SPEC, task_id="one")
             lease = client.claim("q", "w")
             assert service.end(9) == -9
-            with Restarted(path, port):
-                receipt = _twice(client, lease)
+            with RestartedService(path, port):
+                receipt = _submit_twice(client, lease)
                 assert client.enqueue(SPEC, task_id="one") == "one"
                 assert client.counts(recount=True).queues["q"].done == 1
     assert receipt.state == "done"
 
 
-def _twice(client: Tessera, lease: Any) -> Any:
+def _submit_twice(client: Tessera, lease: Any) -> Any:
     """Submit twice with one idempotency key and check that the second is a replay."""
     first, second = (client.submit(lease.task_id, lease.fencing_token, 1, "key") for _ in range(2))
     assert (first.replayed, second.replayed, first.sha256) == (False, True, second.sha256)
     return second
 
 
-class Restarted:
+class RestartedService:
     """A context manager that restarts the service on the same port."""
 
     def __init__(self, path: Path, port: int) -> None:

@@ -20,27 +20,27 @@ def test_key_never_leaks(service, unreachable_url, caplog) -> None:
     with tessera.Client(service.url, SECRET) as client, pytest.raises(Unauthorized) as raised:
         client.counts()
     with (
-        tessera.Client(unreachable_url, SECRET, retries=0) as nobody,
-        pytest.raises(Unavailable) as gone,
+        tessera.Client(unreachable_url, SECRET, retries=0) as offline,
+        pytest.raises(Unavailable) as unavailable,
     ):
-        nobody.counts()
+        offline.counts()
 
     texts = [
         repr(client),
-        repr(nobody),
+        repr(offline),
         repr(client.door.wire),
         repr(vars(client.door.wire)),
         repr(client.door.wire.request("counts", b"{}")),
         str(raised.value),
         caplog.text,
-        *("".join(traceback.format_exception(info.value)) for info in (raised, gone)),
+        *("".join(traceback.format_exception(info.value)) for info in (raised, unavailable)),
     ]
     assert service.url in texts[0]
     assert [text for text in texts if SECRET[:8] in text] == []
     assert repr(Key(SECRET)) == "Key(...)"
 
 
-def test_the_environment_holds_the_key(service, key, monkeypatch) -> None:
+def test_key_defaults_to_the_environment(service, key, monkeypatch) -> None:
     """A client and `tessera.open` fall back to the key in TESSERA_KEY."""
     monkeypatch.setenv("TESSERA_KEY", key + "\n")
 
@@ -67,7 +67,7 @@ def test_local_store_ignores_the_environment_key(path, monkeypatch) -> None:
         "https:///path", "",
     ],
 )  # fmt: skip
-def test_a_url_holds_no_secret(url) -> None:
+def test_invalid_url_is_rejected_without_being_echoed(url) -> None:
     """A URL with credentials, a query or no host is rejected without being echoed."""
     with pytest.raises(InvalidRequest) as raised:
         tessera.Client(url)

@@ -18,7 +18,7 @@ from tessera.library.upkeep import MaintenanceMethods
 from tessera.surface import SURFACE
 
 
-def verbs(kind: type) -> dict[str, inspect.Signature]:
+def operations(kind: type) -> dict[str, inspect.Signature]:
     """Return the signatures of a class's operations, excluding lifecycle and maintenance methods."""
     others = {"as_key", "close", "door", *vars(MaintenanceMethods)}
     return {
@@ -30,9 +30,9 @@ def verbs(kind: type) -> dict[str, inspect.Signature]:
 
 def test_async_operations_match_the_library() -> None:
     """The async client has exactly the operations of `Tessera`, as coroutines with the same signatures."""
-    assert verbs(AsyncVerbs) == verbs(Tessera)
-    assert all(inspect.iscoroutinefunction(getattr(AsyncVerbs, name)) for name in verbs(Tessera))
-    assert SURFACE.keys() <= verbs(Tessera).keys()
+    assert operations(AsyncVerbs) == operations(Tessera)
+    assert all(inspect.iscoroutinefunction(getattr(AsyncVerbs, name)) for name in operations(Tessera))
+    assert SURFACE.keys() <= operations(Tessera).keys()
 
 
 def test_a_client_is_a_store() -> None:
@@ -43,12 +43,12 @@ def test_a_client_is_a_store() -> None:
 async def scenario(store: Any, owner: Tessera, queue: str) -> list[Any]:
     """Run a scenario that covers most operations and return the observed values."""
 
-    async def call(verb: str, *args: Any, **fields: Any) -> Any:
-        answer = getattr(store, verb)(*args, **fields)
-        return await answer if inspect.isawaitable(answer) else answer
+    async def call(operation: str, *args: Any, **fields: Any) -> Any:
+        response = getattr(store, operation)(*args, **fields)
+        return await response if inspect.isawaitable(response) else response
 
     observed = [await call("define_queue", queue, backoff_base_seconds=0)]
-    assert queue in [one.name for one in await call("queues")]
+    assert queue in [config.name for config in await call("queues")]
     ids = await call("enqueue_batch", [{"queue": queue, "kind": "k", "brief": {"n": n}} for n in range(4)])
     observed.append(len(ids))
     lease = await call("claim", queue, "w", ["k"], wait_seconds=1)
@@ -60,14 +60,14 @@ async def scenario(store: Any, owner: Tessera, queue: str) -> list[Any]:
     observed.append((await call("submit", *handle, {"ok": [1.5, None, "ü"]}, f"key-{queue}")).state)
     observed += [result.output for result in await call("results", lease.task_id)]
     page = await call("queue_results", queue, limit=1)
-    observed += [(one.state, one.worker, one.output, one.error) for one in page.results]
-    two, three = await call("claim_batch", queue, "w", 2)
-    observed.append(len(await call("split", two.task_id, two.fencing_token, [{"brief": {}}])))
-    await call("park", three.task_id, three.fencing_token, "why", input_schema={"type": "boolean"})
-    observed.append((await call("task", three.task_id)).park_reason)
-    observed.append((await call("resume", three.task_id, True, 1)).state)
-    four = await call("claim", queue, "w")
-    observed.append((await call("release", four.task_id, four.fencing_token)).state)
+    observed += [(result.state, result.worker, result.output, result.error) for result in page.results]
+    to_split, to_park = await call("claim_batch", queue, "w", 2)
+    observed.append(len(await call("split", to_split.task_id, to_split.fencing_token, [{"brief": {}}])))
+    await call("park", to_park.task_id, to_park.fencing_token, "why", input_schema={"type": "boolean"})
+    observed.append((await call("task", to_park.task_id)).park_reason)
+    observed.append((await call("resume", to_park.task_id, True, 1)).state)
+    to_release = await call("claim", queue, "w")
+    observed.append((await call("release", to_release.task_id, to_release.fencing_token)).state)
     for task in (await call("tasks", queue, "ready", limit=10)).tasks:
         observed.append((await call("cancel", task.task_id, "enough")).state)
     observed.append((await call("counts", True)).queues[queue])
@@ -98,9 +98,9 @@ def test_library_and_clients_respond_alike(service, key, owner) -> None:
         observed = asyncio.run(scenario(client, owner, "sync"))
     local = asyncio.run(scenario(owner, owner, "local"))
 
-    for one in (observed, asyncio.run(remotely())):
-        assert one[1:] == local[1:]
-        assert models.QueueConfig(**{**_fields(one[0]), "name": "local"}) == local[0]
+    for remote in (observed, asyncio.run(remotely())):
+        assert remote[1:] == local[1:]
+        assert models.QueueConfig(**{**_fields(remote[0]), "name": "local"}) == local[0]
 
 
 async def _documents_and_bytes(call: Any, name: str) -> list[Any]:
@@ -119,18 +119,18 @@ async def _documents_and_bytes(call: Any, name: str) -> list[Any]:
         content.size,
         content.created_at == meta.created_at,
     ]
-    observed.append([one.size for one in (await call("list_objects", "nouns", name)).objects])
+    observed.append([meta.size for meta in (await call("list_objects", "nouns", name)).objects])
     observed.append((await call("put_record", "facts", name, {"n": None})).version)
     observed.append(
         [
-            one.version
-            for one in await call(
+            record.version
+            for record in await call(
                 "put_records", [{"store": "facts", "key": name, "value": None, "expected_version": 1}]
             )
         ]
     )
     observed.append((await call("get_record", "facts", name, 1)).value)
-    observed.append([one.value for one in (await call("record_history", "facts", name)).versions])
+    observed.append([version.value for version in (await call("record_history", "facts", name)).versions])
     [found] = await call("search_nouns", name, "facts")
     observed += [found.ref == f"facts/{name}", found.version, found.score]
     observed += [
@@ -143,9 +143,9 @@ async def _documents_and_bytes(call: Any, name: str) -> list[Any]:
     observed.append((await call("publish_feed", f"feed-{name}", {"n": 1})).cursor)
     page = await call("poll_feed", f"feed-{name}", 0, wait_seconds=1)
     observed += [[item.payload for item in page.items], page.next]
-    for refused in (("put_record", "facts", name, 1, 1), ("put_object", "nouns", name, b"")):
+    for conflicting in (("put_record", "facts", name, 1, 1), ("put_object", "nouns", name, b"")):
         try:
-            await call(*refused)
+            await call(*conflicting)
         except tessera.TesseraError as error:
             observed += [error.code, error.extra["current_version"]]
     return observed
@@ -181,7 +181,7 @@ def test_malformed_ids_are_rejected_as_in_the_library(client, owner, task_id) ->
     assert remote.value.code == local.value.code
 
 
-def test_without_a_key_there_is_health(service) -> None:
+def test_health_needs_no_key(service) -> None:
     """A client without a key can check health, and gets 401 for everything else."""
     with tessera.Client(service.url) as client:
         assert client.health().db_ok
@@ -211,18 +211,18 @@ def test_a_claim_waits_for_its_task(client, owner) -> None:
     assert lease.brief == {"n": 1}
 
 
-@pytest.mark.parametrize("near", [True, False])
-def test_task_query_waits_for_the_end(client, owner, near) -> None:
+@pytest.mark.parametrize("local", [True, False])
+def test_task_query_waits_for_the_end(client, owner, local) -> None:
     """A waiting query returns when the task ends, or returns the unchanged task on timeout."""
     owner.define_queue("ends")
     task_id = owner.enqueue(queue="ends", kind="k", brief={})
-    store = owner if near else client
+    store = owner if local else client
     assert store.task(task_id, wait_seconds=0.01).state == "ready"
 
     async def both() -> models.TaskView:
-        looking = asyncio.create_task(asyncio.to_thread(store.task, task_id, wait_seconds=20))
+        waiting = asyncio.create_task(asyncio.to_thread(store.task, task_id, wait_seconds=20))
         await asyncio.to_thread(owner.cancel, task_id, "enough")
-        return await looking
+        return await waiting
 
     assert asyncio.run(both()).state == "cancelled"
 
@@ -236,7 +236,7 @@ def test_maintenance_needs_direct_access(client, tmp_path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_closed_client_says_so(service, key) -> None:
+def test_closed_client_raises_a_definite_error(service, key) -> None:
     """After `close`, nothing is sent and the error is definite."""
     client = tessera.Client(service.url, key)
     client.close()

@@ -39,11 +39,11 @@ def on_loop(path: Path, scenario: Callable[[LoopEngine], Coroutine[Any, Any, Non
     asyncio.run(main())
 
 
-def arriving(
+def chunked_body(
     data: bytes, size: int = 65_536, *, then: Exception | None = None
 ) -> Callable[[], Awaitable[bytes]]:
     """Simulate a socket that delivers a body in small chunks, yielding to the loop between them."""
-    pieces = iter([data[place : place + size] for place in range(0, len(data), size)])
+    pieces = iter([data[offset : offset + size] for offset in range(0, len(data), size)])
 
     async def take() -> bytes:
         await asyncio.sleep(0)
@@ -56,12 +56,12 @@ def arriving(
 
 
 @pytest.mark.parametrize("size", [0, 1, MIB, 2 * MIB + 5])
-def test_a_put_on_a_loop(tmp_path: Path, size: int) -> None:
-    """Bytes that arrive in small pieces are stored in large chunks and come back whole."""
+def test_upload_is_stored_in_chunks(tmp_path: Path, size: int) -> None:
+    """A body that arrives in small pieces is stored in large chunks and reads back unchanged."""
     data = hashlib.shake_256(b"x").digest(size)
 
     async def scenario(engine: LoopEngine) -> None:
-        blob = await run_steps_async(put_blob(PutBlob()), engine, OWNER, arriving(data))
+        blob = await run_steps_async(put_blob(PutBlob()), engine, OWNER, chunked_body(data))
         assert (blob.sha256, blob.size) == (hashlib.sha256(data).hexdigest(), size)
         content = await engine.read(get_blob, OWNER, GetBlob(blob.sha256))
         assert b"".join(content.pieces) == data
@@ -70,24 +70,24 @@ def test_a_put_on_a_loop(tmp_path: Path, size: int) -> None:
     on_loop(tmp_path, scenario)
 
 
-def test_puts_share_the_loop(tmp_path: Path) -> None:
+def test_uploads_do_not_block_the_loop(tmp_path: Path) -> None:
     """Uploads and other operations run concurrently, and hashing happens in other threads."""
     threads = set()
 
     async def scenario(engine: LoopEngine) -> None:
         computed = engine.compute
 
-        def noted(work: Callable[[], Any]) -> asyncio.Future[Any]:
+        def recording_compute(work: Callable[[], Any]) -> asyncio.Future[Any]:
             def run() -> Any:
                 threads.add(threading.get_ident())
                 return work()
 
             return computed(run)
 
-        engine.compute = noted
+        engine.compute = recording_compute
         puts = [
             run_steps_async(
-                put_object(PutObject("nouns", f"k{n}")), engine, OWNER, arriving(bytes([n]) * MIB * 2)
+                put_object(PutObject("nouns", f"k{n}")), engine, OWNER, chunked_body(bytes([n]) * MIB * 2)
             )
             for n in range(8)
         ]
@@ -100,23 +100,25 @@ def test_puts_share_the_loop(tmp_path: Path) -> None:
     assert threading.get_ident() not in threads
 
 
-def test_one_of_many_wins_on_a_loop(tmp_path: Path) -> None:
+def test_only_one_concurrent_create_succeeds(tmp_path: Path) -> None:
     """Of several uploads that expect to create an object, one succeeds and the others get a conflict."""
 
     async def scenario(engine: LoopEngine) -> None:
         puts = [
-            run_steps_async(put_object(PutObject("nouns", "k")), engine, OWNER, arriving(bytes([n]) * MIB))
+            run_steps_async(
+                put_object(PutObject("nouns", "k")), engine, OWNER, chunked_body(bytes([n]) * MIB)
+            )
             for n in range(8)
         ]
-        answers = await asyncio.gather(*puts, return_exceptions=True)
-        lost = [answer for answer in answers if isinstance(answer, TesseraError)]
-        assert [refusal.code for refusal in lost] == ["version_conflict"] * 7
-        assert {refusal.extra["current_version"] for refusal in lost} == {1}
+        results = await asyncio.gather(*puts, return_exceptions=True)
+        lost = [result for result in results if isinstance(result, TesseraError)]
+        assert [error.code for error in lost] == ["version_conflict"] * 7
+        assert {error.extra["current_version"] for error in lost} == {1}
 
     on_loop(tmp_path, scenario)
 
 
-def test_a_client_that_goes_away(tmp_path: Path) -> None:
+def test_interrupted_upload_is_not_readable(tmp_path: Path) -> None:
     """An interrupted upload is never readable. The next reap removes its chunks after an error, and a later
     reap after a cancellation.
     """
@@ -124,7 +126,7 @@ def test_a_client_that_goes_away(tmp_path: Path) -> None:
 
     async def scenario(engine: LoopEngine) -> None:
         with pytest.raises(ConnectionResetError):
-            await run_steps_async(put_blob(PutBlob()), engine, OWNER, arriving(bytes(2 * MIB), then=gone))
+            await run_steps_async(put_blob(PutBlob()), engine, OWNER, chunked_body(bytes(2 * MIB), then=gone))
         staged = asyncio.Event()
 
         async def stalls() -> bytes:
@@ -135,7 +137,7 @@ def test_a_client_that_goes_away(tmp_path: Path) -> None:
 
         task = asyncio.ensure_future(run_steps_async(put_blob(PutBlob()), engine, OWNER, stalls))
         await staged.wait()
-        while not await engine.submit(uploads):
+        while not await engine.submit(has_staged_upload):
             pass
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
@@ -148,23 +150,23 @@ def test_a_client_that_goes_away(tmp_path: Path) -> None:
     on_loop(tmp_path, scenario)
 
 
-def uploads(tx: Any, runtime: Any) -> bool:
+def has_staged_upload(tx: Any, runtime: Any) -> bool:
     """Return True if the second upload has staged its chunk. The first upload is already due for removal."""
     return tx.one("upload_left_behind", now=tx.now + 10**12) is not None
 
 
 def test_multi_step_operation_runs_without_an_engine() -> None:
     """A multi-step operation can be driven without an engine: it yields requests and receives results."""
-    act = put_blob(PutBlob())
-    assert isinstance(next(act), TakeBytes)
-    work = act.send(b"x" * MIB)
+    steps = put_blob(PutBlob())
+    assert isinstance(next(steps), TakeBytes)
+    work = steps.send(b"x" * MIB)
     assert isinstance(work, Work)
     work.compute()
-    staged = act.send(None)
+    staged = steps.send(None)
     assert isinstance(staged, VerbStep)
     assert staged.verb.__name__ == "stage_chunk"
-    assert isinstance(act.send("u_1"), TakeBytes)
-    look = act.send(b"")
-    assert isinstance(look, ReadStep)
-    assert look.ask == BlobRef(hashlib.sha256(b"x" * MIB).hexdigest())
-    act.close()
+    assert isinstance(steps.send("u_1"), TakeBytes)
+    read = steps.send(b"")
+    assert isinstance(read, ReadStep)
+    assert read.ask == BlobRef(hashlib.sha256(b"x" * MIB).hexdigest())
+    steps.close()

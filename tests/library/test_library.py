@@ -33,30 +33,30 @@ def test_a_path_names_a_store(tmp_path: Path) -> None:
         tessera.open("sqlite:///")
 
 
-def test_help_shows_what_is_public() -> None:
-    """`help(tessera)` and `dir(tessera)` have every public name, though each is loaded when it is used."""
+def test_help_lists_every_public_name() -> None:
+    """`help(tessera)` and `dir(tessera)` list every public name, although names are imported lazily."""
     assert set(tessera.__all__) <= set(dir(tessera))
     text = pydoc.plain(pydoc.render_doc(tessera))
     for name in set(tessera.__all__) - {"__version__"}:
         assert f" {name}(" in text or f"class {name}" in text, name
 
 
-def test_every_public_name_says_what_it_is() -> None:
+def test_every_public_name_has_a_docstring() -> None:
     """Public names, and every method of a store, have a docstring of their own."""
     shown = [getattr(tessera, name) for name in tessera.__all__ if name != "__version__"]
     methods = [method for name, method in inspect.getmembers(Tessera) if not name.startswith("_")]
     assert len(methods) > 70
-    assert [one for one in [*shown, *methods] if not inspect.getdoc(one)] == []
+    assert [member for member in [*shown, *methods] if not inspect.getdoc(member)] == []
 
 
-@pytest.mark.parametrize("take", [pickle.dumps, copy.copy, copy.deepcopy])
-def test_an_open_store_stays_where_it_is(tmp_path: Path, take: Any) -> None:
+@pytest.mark.parametrize("duplicate", [pickle.dumps, copy.copy, copy.deepcopy])
+def test_store_cannot_be_pickled_or_copied(tmp_path: Path, duplicate: Any) -> None:
     """A store cannot be pickled or copied, because its connections belong to one process."""
     with tessera.open(tmp_path / "store.db") as store, pytest.raises(TypeError, match="open it again"):
-        take(store)
+        duplicate(store)
 
 
-def test_a_refusal_says_one_line_by_default() -> None:
+def test_default_error_detail_is_one_line() -> None:
     """An error without a detail uses the first line of its class's docstring."""
     for kind in {TesseraError, *REGISTRY.values()}:
         assert kind().detail

@@ -21,8 +21,8 @@ PROGRAMS = (
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_a_program_finds_what_it_imports(program: str) -> None:
-    """Each line runs by itself."""
+def test_documented_imports_work(program: str) -> None:
+    """Each import works in a fresh interpreter."""
     subprocess.run([sys.executable, "-W", "error", "-c", program], check=True)
 
 

@@ -12,16 +12,16 @@ from tessera import testing_postgres
 from tessera.testing_postgres import Server
 
 
-def test_a_server_of_the_machines_own_postgresql_answers() -> None:
-    """The programs are those of an installed PostgreSQL, the newest one."""
-    folder = testing_postgres.programs()
+def test_server_starts_from_the_installed_postgresql() -> None:
+    """A test server starts from the installed PostgreSQL programs and accepts queries."""
+    directory = testing_postgres.programs()
 
-    assert (folder / "initdb").exists()
+    assert (directory / "initdb").exists()
     with Server() as server, psycopg.connect(server.dsn) as connection:
         assert connection.execute("select 1").fetchone() == (1,)
 
 
-def test_programs_in_a_private_folder_are_copied_with_their_libraries(
+def test_inaccessible_programs_are_copied_with_their_libraries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If the server's user cannot access the programs, they are copied along with their libraries."""

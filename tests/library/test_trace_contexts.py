@@ -1,4 +1,4 @@
-"""Which trace work belongs to, as the library passes it on."""
+"""How the library propagates trace contexts to tasks."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def claimed(store: Tessera) -> str | None:
     return lease.traceparent
 
 
-def test_tasks_keep_the_trace_that_they_name() -> None:
+def test_tasks_keep_their_own_traceparent() -> None:
     """An incoming trace is applied only to tasks that have none, whether single or in a batch."""
     claim = Claim(worker="w", queue="q")
     batch = of_tasks(TaskBatch(tasks=[PLAIN, NAMED]), GIVEN)
@@ -57,7 +57,7 @@ def test_malformed_trace_context_is_ignored(text: str | None) -> None:
     assert trace_context.well_formed(GIVEN) == GIVEN
 
 
-def test_the_library_passes_on_what_it_was_given(store: Tessera) -> None:
+def test_enqueue_inherits_the_trace_context(store: Tessera) -> None:
     """A task enqueued inside a trace context inherits it; tasks before and after do not."""
     store.enqueue(queue="q", kind="k", brief={})
     with trace_context.carrying(GIVEN):
@@ -68,7 +68,7 @@ def test_the_library_passes_on_what_it_was_given(store: Tessera) -> None:
     assert [claimed(store) for _ in range(4)] == [None, GIVEN, OTHER, None]
 
 
-def test_the_current_span_counts_more(store: Tessera) -> None:
+def test_current_span_takes_precedence(store: Tessera) -> None:
     """The current OpenTelemetry span takes precedence over an inherited trace context."""
     context = SpanContext(0x1234, 0x56, is_remote=False, trace_flags=TraceFlags(1))
     with trace_context.carrying(GIVEN), trace.use_span(NonRecordingSpan(context)):
@@ -89,6 +89,6 @@ def test_the_current_span_counts_more(store: Tessera) -> None:
         (f"01{GIVEN[2:]}-more", GIVEN),
     ],
 )
-def test_zeros_are_no_trace_and_later_versions_are_understood(text: str, expected: str | None) -> None:
+def test_zero_ids_are_ignored_and_later_versions_are_accepted(text: str, expected: str | None) -> None:
     """All-zero ids and version ff are ignored. For later versions, the first four fields are used."""
     assert trace_context.well_formed(text) == expected

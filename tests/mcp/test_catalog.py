@@ -14,9 +14,9 @@ from tessera.mcp.tool_catalog import catalog, problem
 from tessera.queue.models import Empty
 from tessera.surface import SURFACE
 
-SEVEN = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]
+CORE_TOOLS = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]
 LEASE = {"task_id": "t_1", "fencing_token": 1}
-GOOD: dict[str, dict[str, Any]] = {
+VALID_ARGUMENTS: dict[str, dict[str, Any]] = {
     "queues": {}, "claim": {"worker": "w", "queue": "q", "kinds": ["k"], "wait_seconds": 25},
     "heartbeat": LEASE, "submit": {**LEASE, "output": {"a": [1]}, "idempotency_key": "t_1:1"},
     "split": {**LEASE, "children": [{"brief": {}}, {"brief": {}, "kind": "k", "after": [0]}]},
@@ -46,31 +46,31 @@ def nodes(schema: Any) -> list[dict[str, Any]]:
     return [schema, *(node for item in schema.values() for node in nodes(item))]
 
 
-def test_the_sets_are_what_the_surface_says() -> None:
+def test_tool_sets_match_the_surface() -> None:
     """The core set has seven tools, the wide set adds those marked in `SURFACE`, and all are described."""
-    assert list(catalog(False)) == SEVEN
-    assert set(catalog(True)) == {row.name for row in SURFACE.values() if row.tool} == set(GOOD)
+    assert list(catalog(False)) == CORE_TOOLS
+    assert set(catalog(True)) == {row.name for row in SURFACE.values() if row.tool} == set(VALID_ARGUMENTS)
     assert set(catalog(True)) == set(tool_texts.DESCRIPTIONS) == set(tool_texts.TITLES)
 
 
-@pytest.mark.parametrize("name", sorted(GOOD))
+@pytest.mark.parametrize("name", sorted(VALID_ARGUMENTS))
 def test_schemas_and_operations_accept_the_same_arguments(name: str) -> None:
     """The schema and the operation both accept valid arguments and reject unknown or missing ones."""
     tool = catalog(True)[name]
     validator = jsonschema_rs.validator_for(tool.takes)
-    assert validator.is_valid(GOOD[name])
-    assert isinstance(tool.ask(GOOD[name])[0], tool.row.ask)
-    assert not validator.is_valid({**GOOD[name], "unknown": 1})
+    assert validator.is_valid(VALID_ARGUMENTS[name])
+    assert isinstance(tool.ask(VALID_ARGUMENTS[name])[0], tool.row.ask)
+    assert not validator.is_valid({**VALID_ARGUMENTS[name], "unknown": 1})
     with pytest.raises(InvalidRequest, match="unknown"):
-        tool.ask({**GOOD[name], "unknown": 1})
+        tool.ask({**VALID_ARGUMENTS[name], "unknown": 1})
     for left_out in set(tool.takes.get("required", [])) - {"idempotency_key"}:
-        less = {key: value for key, value in GOOD[name].items() if key != left_out}
+        less = {key: value for key, value in VALID_ARGUMENTS[name].items() if key != left_out}
         assert not validator.is_valid(less)
         with pytest.raises(InvalidRequest, match=left_out):
             tool.ask(less)
 
 
-@pytest.mark.parametrize("name", sorted(GOOD))
+@pytest.mark.parametrize("name", sorted(VALID_ARGUMENTS))
 def test_schemas_allow_no_additional_properties(name: str) -> None:
     """No object allows additional properties, and every description belongs to an existing field."""
     tool = catalog(True)[name]
@@ -91,15 +91,15 @@ def test_waits_are_limited_to_25_seconds() -> None:
         assert tool.takes["properties"][field]["maximum"] == 25
         for seconds in (26, 60):
             with pytest.raises(InvalidRequest, match="at most 25"):
-                tool.ask({**GOOD[name], field: seconds})
+                tool.ask({**VALID_ARGUMENTS[name], field: seconds})
 
 
-def test_a_claim_answers_in_an_object() -> None:
+def test_empty_claim_returns_an_object() -> None:
     """An empty claim is a null lease with a retry delay."""
     claim = catalog(False)["claim"]
-    answer = json.loads(claim.encode(Empty(7)))
-    assert answer == {"lease": None, "retry_after_seconds": 7}
-    assert jsonschema_rs.validator_for(claim.gives).is_valid(answer)
+    response = json.loads(claim.encode(Empty(7)))
+    assert response == {"lease": None, "retry_after_seconds": 7}
+    assert jsonschema_rs.validator_for(claim.gives).is_valid(response)
 
 
 def test_misspelt_argument_gets_a_suggestion() -> None:

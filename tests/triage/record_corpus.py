@@ -33,7 +33,7 @@ import httpx
 import openai
 
 SAMPLES = 3
-chance = random.Random(1)
+rng = random.Random(1)
 
 UNITTEST = (
     "import unittest\nclass T(unittest.TestCase):\n    def test_{}(self): self.fail()\n"
@@ -96,12 +96,12 @@ TESTS = {
 
 
 def token(length: int) -> str:
-    """A random base62 string."""
-    return "".join(chance.choices(string.ascii_letters + string.digits, k=length))
+    """Return a random base62 string."""
+    return "".join(rng.choices(string.ascii_letters + string.digits, k=length))
 
 
 def anthropic_body(cause: str) -> dict[str, object]:
-    """An error response of Anthropic's API."""
+    """Return an error response in the format of Anthropic's API."""
     kind, message = {
         "429": (
             "rate_limit_error",
@@ -113,11 +113,11 @@ def anthropic_body(cause: str) -> dict[str, object]:
         "401": ("authentication_error", "invalid x-api-key"),
         "400-length": (
             "invalid_request_error",
-            f"prompt is too long: {chance.randrange(200_001, 2_000_000)} tokens > 200000 maximum",
+            f"prompt is too long: {rng.randrange(200_001, 2_000_000)} tokens > 200000 maximum",
         ),
         "400-tool": (
             "invalid_request_error",
-            f"messages.{chance.randrange(99)}: unexpected tool_use_id toolu_01{token(22)}",
+            f"messages.{rng.randrange(99)}: unexpected tool_use_id toolu_01{token(22)}",
         ),
     }[cause]
     return {
@@ -128,13 +128,13 @@ def anthropic_body(cause: str) -> dict[str, object]:
 
 
 def openai_body(cause: str) -> dict[str, object]:
-    """An error response of OpenAI's API."""
-    wait = chance.choice([f"{chance.randrange(999)}ms", f"{chance.random() * 9:.3f}s", "1m12.5s"])
+    """Return an error response in the format of OpenAI's API."""
+    wait = rng.choice([f"{rng.randrange(999)}ms", f"{rng.random() * 9:.3f}s", "1m12.5s"])
     code, message = {
         "429-rate": (
             "rate_limit_exceeded",
             f"Rate limit reached for gpt-4o in organization org-{token(24)} on tokens per min (TPM): "
-            f"Limit 30000, Used {chance.randrange(30_000)}, Requested {chance.randrange(9_000)}. "
+            f"Limit 30000, Used {rng.randrange(30_000)}, Requested {rng.randrange(9_000)}. "
             f"Please try again in {wait}.",
         ),
         "429-quota": ("insufficient_quota", "You exceeded your current quota."),
@@ -164,7 +164,7 @@ class Mock(BaseHTTPRequestHandler):
 
 @contextmanager
 def server(cause: str) -> Iterator[str]:
-    """The URL of a new port on loopback that refuses connections, never responds, or serves errors."""
+    """Yield the URL of a new loopback port that refuses connections, never responds, or serves errors."""
     if cause in ("refused", "timeout"):
         with socket.socket() as bound:
             bound.bind(("127.0.0.1", 0))
@@ -178,7 +178,7 @@ def server(cause: str) -> Iterator[str]:
 
 
 def call(library: str, cause: str) -> str:
-    """Provoke a client's error. Returns the last frames of its traceback."""
+    """Provoke a client error and return the last frames of its traceback."""
     with server(cause) as url:
         options = dict(base_url=f"{url}/{library}/{cause}", timeout=0.3 if cause == "timeout" else 30)
         client = dict(api_key="none", max_retries=0, **options)
@@ -196,11 +196,11 @@ def call(library: str, cause: str) -> str:
 
 
 def run(source: str, *arguments: str) -> str:
-    """Run Python on a new file with this source. Returns what it printed."""
+    """Run Python on a new file with this source and return its output."""
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory, "test_job.py")
-        file.write_text("\n" * chance.randrange(9) + source + "\n")
-        argument = [] if arguments else ["".join(chance.choices(string.ascii_lowercase, k=6))]
+        file.write_text("\n" * rng.randrange(9) + source + "\n")
+        argument = [] if arguments else ["".join(rng.choices(string.ascii_lowercase, k=6))]
         ran = subprocess.run(
             [sys.executable, *arguments, str(file), *argument],
             cwd=directory,
@@ -226,7 +226,7 @@ def main() -> None:
         for cause in calls[library].split()
     }
     provoke |= {f"python {name}": partial(run, source) for name, source in PROGRAMS.items()}
-    errors = {name: [one() for _ in range(SAMPLES)] for name, one in provoke.items()}
+    errors = {name: [trigger() for _ in range(SAMPLES)] for name, trigger in provoke.items()}
     for name, source in TESTS.items():
         styles = ([], ["-q", "--tb=short"], ["-v", "--color=yes"])
         errors[f"pytest {name}"] = [run(source, "-m", "pytest", *style) for style in styles]

@@ -12,7 +12,7 @@ from tests.support.refusals import refused
 VERBS = ("edit_tasks",)
 
 
-def test_what_cannot_be_edited_is_passed_over(harness: StoreHarness) -> None:
+def test_uneditable_tasks_are_skipped(harness: StoreHarness) -> None:
     """Each skipped task has a reason. Notes and questions move with a task, and events contain no brief."""
     harness.queue("other")
     held, ended, waiting = harness.leased(), harness.enqueue(), harness.enqueue()
@@ -24,8 +24,8 @@ def test_what_cannot_be_edited_is_passed_over(harness: StoreHarness) -> None:
     assert done.edited == [waiting]
     assert set(done.passed_over) == {held.task_id, ended, "none"}
     assert [note.text for note in harness.store.handover(waiting).notes] == ["It is b.py."]
-    line = harness.log()[-1]
-    assert (line.type, line.data) == ("edited", {"change": done.change_id, "edited": ["queue", "brief"]})
+    event = harness.log()[-1]
+    assert (event.type, event.data) == ("edited", {"change": done.change_id, "edited": ["queue", "brief"]})
     assert harness.store.verify().findings == []
 
 
@@ -63,7 +63,7 @@ def test_edits_are_undone_last_first(harness: StoreHarness) -> None:
     assert seen == [("Second", 5, None), ("Second", 5, None), ("First", 5, None), ("First", 1, None)]
 
 
-def test_no_edit_lets_a_task_end_before_it_may_start(harness: StoreHarness) -> None:
+def test_edit_cannot_put_the_deadline_before_the_delay(harness: StoreHarness) -> None:
     ends, waits = harness.enqueue(cancel_after_seconds=60), harness.enqueue(delay_seconds=120)
     assert "before its delay" in harness.store.edit_tasks([ends], delay_seconds=120).passed_over[ends]
     assert harness.store.edit_tasks([waits], cancel_after_seconds=60).edited == []
@@ -71,7 +71,7 @@ def test_no_edit_lets_a_task_end_before_it_may_start(harness: StoreHarness) -> N
 
 
 def test_a_stale_unique_key_does_not_block_a_requeue(harness: StoreHarness) -> None:
-    """Existing stores have such unique keys, from moves that left them behind."""
+    """A unique key that an earlier release left in the old queue after a move does not block a requeue."""
     harness.queue("other", max_attempts=1)
     moved = harness.enqueue(unique_key="u")
     harness.store.edit_tasks([moved], queue="other")

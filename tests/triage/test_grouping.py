@@ -36,7 +36,7 @@ def test_different_failures_have_different_causes() -> None:
     "name", [name for name in CORPUS if name.startswith(("anthropic", "openai", "httpx"))]
 )
 def test_a_traceback_has_the_cause_of_its_message(name: str) -> None:
-    """Also when another client has cut off the traceback's first line."""
+    """A traceback has the same cause as its message, even if a client cut off its first line."""
     error = CORPUS[name][0]
     assert cause_of(error.split("\n", 3)[3]) == cause_of(error[20:]) == cause_of(error)
 
@@ -53,7 +53,7 @@ def test_a_traceback_has_the_cause_of_its_message(name: str) -> None:
     ],
 )
 def test_the_summary_names_the_failure(name: str, summary: str) -> None:
-    """It survives truncation for the store and for a list."""
+    """The summary survives truncation for storage and for lists."""
     for error in (CORPUS[name][0], truncate_error(LOG + CORPUS[name][0])):
         assert error_summary(error).startswith(summary)
         assert error_summary(error_excerpt(error)) == error_summary(error)
@@ -75,14 +75,14 @@ def test_the_summary_names_the_failure(name: str, summary: str) -> None:
     ],
 )  # fmt: skip
 def test_random_ids_do_not_split_a_group(template: str, alphabet: str, length: int) -> None:
-    """Including ids that happen to have only letters or only digits."""
-    chance = random.Random(1)
-    errors = [template.format("".join(chance.choices(alphabet, k=length))) for _ in range(500)]
+    """Random ids are ignored, even those that happen to contain only letters or only digits."""
+    rng = random.Random(1)
+    errors = [template.format("".join(rng.choices(alphabet, k=length))) for _ in range(500)]
     assert len(set(map(cause_of, errors))) == 1
 
 
 @pytest.mark.parametrize(
-    ("template", "one", "other"),
+    ("template", "first", "second"),
     [
         ("Error code: {} - see the response", "429", "500"),
         ("HTTP {} from https://example.org/v1", "500", "502"),
@@ -104,9 +104,9 @@ def test_random_ids_do_not_split_a_group(template: str, alphabet: str, length: i
     ids=lambda value: value[:30],
 )
 @pytest.mark.parametrize("keep_end", [False, True])
-def test_different_errors_stay_apart(template: str, one: str, other: str, keep_end: bool) -> None:
-    """Even if truncation removes the part in which they differ."""
-    stored = [truncate_error(template.format(part), keep_end=keep_end) for part in (one, other)]
+def test_different_errors_stay_apart(template: str, first: str, second: str, keep_end: bool) -> None:
+    """Different errors keep different causes, even if truncation removes the part in which they differ."""
+    stored = [truncate_error(template.format(part), keep_end=keep_end) for part in (first, second)]
     assert cause_of(stored[0]) != cause_of(stored[1])
 
 
@@ -117,7 +117,7 @@ def test_different_errors_stay_apart(template: str, one: str, other: str, keep_e
     st.booleans(),
 )
 def test_truncation_keeps_the_cause(parts: list[str], keep_end: bool) -> None:
-    """The result fits the store's limit and is valid Unicode."""
+    """A truncated error keeps its cause, fits the store's limit and is valid Unicode."""
     error = "".join(parts[:12])
     stored = truncate_error(error, keep_end=keep_end)
     assert len(stored.encode()) <= ERROR_BYTES_MAX
@@ -125,7 +125,7 @@ def test_truncation_keeps_the_cause(parts: list[str], keep_end: bool) -> None:
 
 
 def test_simple_errors_keep_the_ids_of_earlier_releases() -> None:
-    """Scripts and open alerts hold these ids."""
+    """Cause ids are stable across releases, because scripts and open alerts refer to them."""
     errors = [None, "timeout after 7 s", "open /srv/a/b.txt: no such file", "KeyError: 'a'"]
     assert list(map(cause_of, errors)) == ["7c2a555a6133", "98c4b3a7e620", "bb4d549c1e9d", "6849036a9157"]
 
@@ -134,6 +134,6 @@ def test_simple_errors_keep_the_ids_of_earlier_releases() -> None:
     "unit", ["a", "1", "a.", "a/", "-", "aB", "_ ", "1.", "'/", "] ", "1h", "\x1b]", "timed "]
 )
 def test_long_repetitions_do_not_cause_backtracking(unit: str) -> None:
-    """A pattern with quadratic cost needs about a minute for each of these."""
+    """Repetitive input is processed quickly. A quadratic pattern would need about a minute per case."""
     for start in ("", "x\nFAILED a.py::b["):
         assert len(cause_of(start + unit * (60_000 // len(unit)))) == 12

@@ -39,7 +39,7 @@ def test_alerts_and_triage_name_the_same_groups(store: Tessera, world: World) ->
 
 @pytest.mark.parametrize(("errors", "stops"), [(SAME, True), (DIFFERENT, False)])
 def test_the_circuit_breaker_counts_the_same_error(errors: list[str], stops: bool) -> None:
-    """Request ids do not reset its count; status codes do."""
+    """A different status code resets the breaker's count, but a different request id does not."""
     breaker = CircuitBreaker()
     for error in errors:
         breaker.failed(error)
@@ -51,7 +51,7 @@ def test_the_circuit_breaker_counts_the_same_error(errors: list[str], stops: boo
     [(SAME, True), ([f"cannot open /srv/{name}" for name in "abcde"], True), (DIFFERENT, False)],
 )
 def test_agents_stop_for_the_same_error(store: Tessera, world: World, errors: list[str], stops: bool) -> None:
-    """The question that they ask quotes the exception, not the head of its traceback."""
+    """Repeated errors stop the agents, and their question does not quote the start of the traceback."""
     limits = AgentLimits(store, {"q": Budget()}, "w", "account", lambda line: None, world.runtime())
     for number, error in enumerate(errors):
         limits.failed(f"t{number}", error)
@@ -61,7 +61,7 @@ def test_agents_stop_for_the_same_error(store: Tessera, world: World, errors: li
 
 
 def test_a_worker_keeps_the_cause_of_a_long_error(store: Tessera) -> None:
-    """The exception lies beyond the 8 KiB that a task stores."""
+    """The cause is kept even if the exception comes after the 8 KiB that a task stores."""
     store.define_queue("q", max_attempts=1)
     task_id = store.enqueue_batch([dict(queue="q", kind="k", brief={})])[0]
     worker = Worker("q", store=store)
@@ -75,7 +75,7 @@ def test_a_worker_keeps_the_cause_of_a_long_error(store: Tessera) -> None:
 
 
 def test_a_command_keeps_the_cause_of_a_long_error(tmp_path: Path) -> None:
-    """The exception's type lies 50 KB before the end of stderr."""
+    """The cause is kept even if the exception's type is 50 KB before the end of stderr."""
     command = [sys.executable, "-c", "raise OSError('no disk\\n' + 'line\\n' * 10_000)"]
     ended = threading.Event()
     with Program(command, b"", b"{}", {}, str(tmp_path)) as program:
@@ -86,7 +86,7 @@ def test_a_command_keeps_the_cause_of_a_long_error(tmp_path: Path) -> None:
 
 
 def test_lists_show_the_exception_of_a_long_traceback(store: Tessera) -> None:
-    """Its first 500 characters hold only frames."""
+    """Lists show the exception even if the first 500 characters of the error contain only frames."""
     store.define_queue("q", max_attempts=1)
     fail_with(store, ['  File "a.py", line 1, in f\n    f()\n' * 20 + "KeyError: 'a'"])
     assert [task.last_error for task in store.find_tasks().tasks] == ["KeyError: 'a'"]

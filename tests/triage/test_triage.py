@@ -17,7 +17,7 @@ VERBS = (
     "find_tasks", "count_tasks", "failures", "requeue_tasks", "cancel_tasks", "dismiss_tasks", "change",
     "workers", "costs",
 )  # fmt: skip
-NOBODY = "c_0063f8c1a2b3c4d0a1b2c3d"
+UNKNOWN_CHANGE = "c_0063f8c1a2b3c4d0a1b2c3d"
 
 
 def dead_task(
@@ -71,7 +71,11 @@ def test_finds_tasks_by_each_filter(one_attempt: StoreHarness) -> None:
     assert ids(found(text="splendid")) == [lease.task_id]
     assert ids(found(text="held-task")) == [held.task_id]
     assert ids(found(text="splendid", state="dead")) == []
-    assert [store.count_tasks(**which) for which in ({}, {"state": "dead"}, {"error": "full"})] == [4, 2, 1]
+    assert [store.count_tasks(**filters) for filters in ({}, {"state": "dead"}, {"error": "full"})] == [
+        4,
+        2,
+        1,
+    ]
     [task] = found(state="dead", queue="q").tasks
     assert (task.title, task.worker, task.last_error) == ("Fetch the Tücher", "w", "Timeout after 30 s")
 
@@ -91,7 +95,7 @@ def test_a_list_is_sorted(one_attempt: StoreHarness) -> None:
         first = one_attempt.store.find_tasks(sort=sort, limit=2)
         second = one_attempt.store.find_tasks(sort=sort, limit=2, after=first.next)
         last = one_attempt.store.find_tasks(sort=sort, limit=2, after=second.next)
-        assert [tasks.index(one) for one in ids(first) + ids(second) + ids(last)] == order
+        assert [tasks.index(task_id) for task_id in ids(first) + ids(second) + ids(last)] == order
         assert last.next is None
     between = one_attempt.store.find_tasks(min_priority=1, max_priority=5, sort="oldest")
     assert ids(between) == [tasks[0], tasks[2], tasks[3]]
@@ -113,7 +117,7 @@ def test_a_long_list_has_pages(one_attempt: StoreHarness) -> None:
     assert one_attempt.store.count_tasks(text="1") == sum("1" in str(n) for n in range(1_000))
 
 
-def test_a_key_finds_what_it_covers(one_attempt: StoreHarness) -> None:
+def test_key_sees_only_its_queues(one_attempt: StoreHarness) -> None:
     """An API key sees only the tasks, failures and workers of its queues."""
     dead_task(one_attempt, "no")
     dead_task(one_attempt, "no", "other")
@@ -127,9 +131,9 @@ def test_a_key_finds_what_it_covers(one_attempt: StoreHarness) -> None:
     refused(one_attempt, "forbidden", key.count_tasks, queue="other")
     refused(one_attempt, "forbidden", key.failures, "other")
     refused(one_attempt, "forbidden", key.costs, "other")
-    for verb in (one_attempt.store.find_tasks, one_attempt.store.count_tasks):
-        refused(one_attempt, "not_found", verb, queue="nowhere")
-        refused(one_attempt, "invalid_request", verb, since="yesterday")
+    for operation in (one_attempt.store.find_tasks, one_attempt.store.count_tasks):
+        refused(one_attempt, "not_found", operation, queue="nowhere")
+        refused(one_attempt, "invalid_request", operation, since="yesterday")
     refused(one_attempt, "invalid_request", one_attempt.store.find_tasks, limit=0)
     refused(one_attempt, "invalid_request", one_attempt.store.find_tasks, sort="size")
     refused(one_attempt, "invalid_request", one_attempt.store.count_tasks, until="2026-13-01")
@@ -163,7 +167,7 @@ def test_failures_are_grouped_by_what_went_wrong(one_attempt: StoreHarness) -> N
 
 
 @pytest.mark.parametrize(
-    ("one", "other", "alike"),
+    ("first", "second", "alike"),
     [
         ("open /srv/a/b.txt: no such file", "open /var/x.log: no such file", True),
         ("task t_0198c2aa12bd gone", "task t_0198c2aa99ff gone", True),
@@ -173,10 +177,10 @@ def test_failures_are_grouped_by_what_went_wrong(one_attempt: StoreHarness) -> N
         ("", None, True),
     ],
 )
-def test_which_errors_are_alike(one: str, other: str | None, alike: bool) -> None:
+def test_which_errors_are_alike(first: str, second: str | None, alike: bool) -> None:
     """The variable parts of an error's summary do not affect its cause."""
-    assert (cause_of(one) == cause_of(other)) is alike
-    assert error_summary(one)
+    assert (cause_of(first) == cause_of(second)) is alike
+    assert error_summary(first)
 
 
 def test_titles_of_briefs() -> None:
@@ -221,7 +225,7 @@ def test_requeues_many_and_undoes_it(one_attempt: StoreHarness) -> None:
 def test_a_requeued_task_keeps_what_it_was_given(one_attempt: StoreHarness) -> None:
     """Requeued with others or alone, a task keeps its title and its checkpoint."""
     for requeue in (
-        lambda one: one_attempt.store.requeue_tasks([one]).requeued[one],
+        lambda task_id: one_attempt.store.requeue_tasks([task_id]).requeued[task_id],
         one_attempt.store.requeue,
     ):
         lease = one_attempt.leased(title="Ours", brief={"title": "The brief's"})
@@ -230,8 +234,8 @@ def test_a_requeued_task_keeps_what_it_was_given(one_attempt: StoreHarness) -> N
         assert one_attempt.store.overview(state="dead").tasks[-1].requeued_as is None
         new = requeue(lease.task_id)
         assert one_attempt.store.overview(state="dead").tasks[-1].requeued_as == new
-        told = one_attempt.store.handover(new)
-        assert (told.title, told.checkpoint) == ("Ours", {"page": 7})
+        handover = one_attempt.store.handover(new)
+        assert (handover.title, handover.checkpoint) == ("Ours", {"page": 7})
         one_attempt.ok(one_attempt.claim())
 
 
@@ -249,7 +253,9 @@ def test_cancels_many_and_undoes_it(one_attempt: StoreHarness) -> None:
     )
     assert sorted(done.cancelled) == sorted([children[0], lease.task_id, waiting, delayed])
     assert done.descendants == 1
-    assert {one_attempt.state(one) for one in (*children, lease.task_id, waiting, delayed)} == {"cancelled"}
+    assert {one_attempt.state(task_id) for task_id in (*children, lease.task_id, waiting, delayed)} == {
+        "cancelled"
+    }
     assert one_attempt.store.cancel_tasks([waiting], "again").passed_over == {
         waiting: "the task is already cancelled"
     }
@@ -265,7 +271,7 @@ def test_cancels_many_and_undoes_it(one_attempt: StoreHarness) -> None:
     assert one_attempt.store.verify().findings == []
 
 
-def test_an_undo_keeps_the_order_of_tasks_and_their_ends(one_attempt: StoreHarness) -> None:
+def test_undo_keeps_dependencies_and_deadlines(one_attempt: StoreHarness) -> None:
     """A chain longer than one transaction is restored as a chain, even twice.
 
     Its first task still receives its dependency's output and keeps its deadline.
@@ -280,13 +286,15 @@ def test_an_undo_keeps_the_order_of_tasks_and_their_ends(one_attempt: StoreHarne
     for order in (reversed, iter):
         change = one_attempt.store.cancel_tasks(order(chain), "a slip")
         requeued = one_attempt.store.undo_change(change.change_id).requeued
-        chain = [requeued[one] for one in chain]
+        chain = [requeued[task_id] for task_id in chain]
         before = [basis.task_id, *chain[:-1]]
-        assert [one_attempt.store.task(one).depends_on for one in chain] == [[one] for one in before]
+        assert [one_attempt.store.task(task_id).depends_on for task_id in chain] == [
+            [task_id] for task_id in before
+        ]
         assert one_attempt.store.backlog("q").ready == 1
 
     assert one_attempt.store.task(chain[0]).cancel_at == ends
-    assert [one.task_id for one in one_attempt.claim().dependencies] == [basis.task_id]
+    assert [task.task_id for task in one_attempt.claim().dependencies] == [basis.task_id]
     assert one_attempt.store.verify().findings == []
 
 
@@ -305,13 +313,13 @@ def test_dismisses_many_and_undoes_it(one_attempt: StoreHarness) -> None:
     assert one_attempt.store.verify().findings == []
 
 
-def test_only_operators_change_many(one_attempt: StoreHarness) -> None:
+def test_bulk_changes_need_an_admin_key(one_attempt: StoreHarness) -> None:
     """Bulk changes need an admin key that holds the tasks' effect classes."""
     dead = dead_task(one_attempt, "no", "other")
     key, admin = one_attempt.key(), one_attempt.key(scopes=["admin"], queues=["q"])
     refused(one_attempt, "scope_denied", key.requeue_tasks, [dead])
     refused(one_attempt, "scope_denied", key.cancel_tasks, [dead], "why")
-    refused(one_attempt, "scope_denied", key.change, NOBODY)
+    refused(one_attempt, "scope_denied", key.change, UNKNOWN_CHANGE)
     refused(one_attempt, "scope_denied", key.dismiss_tasks, [dead])
     refused(one_attempt, "invalid_request", admin.dismiss_tasks, [""])
     refused(one_attempt, "invalid_request", admin.requeue_tasks, "t")
@@ -320,7 +328,7 @@ def test_only_operators_change_many(one_attempt: StoreHarness) -> None:
     assert admin.requeue_tasks([dead]).passed_over == {
         dead: "the API key does not grant access to this queue"
     }
-    assert one_attempt.store.change(NOBODY).requeued == {}
+    assert one_attempt.store.change(UNKNOWN_CHANGE).requeued == {}
 
 
 def test_who_works_on_what(one_attempt: StoreHarness) -> None:
@@ -356,12 +364,12 @@ def test_what_jobs_cost(one_attempt: StoreHarness) -> None:
         one_attempt.world.pass_seconds(LAPSE / 2)
     costs = one_attempt.store.costs()
     assert (costs.total_usd, costs.tokens, costs.looked, costs.whole) == (0.75, 30, 3, True)
-    assert [(one.name, one.cost_usd, one.unpriced) for one in costs.workers] == [
+    assert [(group.name, group.cost_usd, group.unpriced) for group in costs.workers] == [
         ("ann", 0.75, 0),
         ("bob", 0, 1),
     ]
-    assert [(one.name, one.cost_usd) for one in costs.queues] == [("q", 0.5), ("other", 0.25)]
-    assert [one.name for one in costs.days] == [one_attempt.now()[:10]]
+    assert [(group.name, group.cost_usd) for group in costs.queues] == [("q", 0.5), ("other", 0.25)]
+    assert [group.name for group in costs.days] == [one_attempt.now()[:10]]
     assert one_attempt.store.costs("other").total_usd == 0.25
     assert one_attempt.store.costs(since=one_attempt.after(1)).looked == 0
 

@@ -25,12 +25,14 @@ def test_undo_keeps_the_delay_of_a_later_release(target: tessera.Tessera) -> Non
     target.claim("q", "w")
     delayed_until = target.release("a", 1, 300).not_before
 
-    assert [target.undo_change(one).restored for one in reversed(changes)] == [["a"], ["a"]]
+    assert [target.undo_change(change_id).restored for change_id in reversed(changes)] == [["a"], ["a"]]
     assert (target.task("a").priority, target.task("a").not_before) == (0, delayed_until)
     assert target.claim("q", "w") is None
 
 
-def test_an_import_keeps_this_distinction(store: tessera.Tessera, target: tessera.Tessera) -> None:
+def test_undo_after_an_import_keeps_the_delay_of_a_later_release(
+    store: tessera.Tessera, target: tessera.Tessera
+) -> None:
     store.define_queue("q")
     store.enqueue(queue="q", kind="k", brief={}, task_id="a")
     change_id = store.edit_tasks(["a"], priority=1).change_id

@@ -1,6 +1,4 @@
-"""Fixtures for worker tests: stores with a fake clock and simulated outages, and real local and remote
-ones.
-"""
+"""Worker fixtures: a store with a fake clock and simulated outages, and real local and remote stores."""
 
 from __future__ import annotations
 
@@ -20,18 +18,18 @@ from tessera.worker import Report, Worker
 class Outage:
     """A transport that fails the next `times` calls, optionally after running them."""
 
-    def __init__(self, door: Door) -> None:
-        self._transport = door
+    def __init__(self, transport: Door) -> None:
+        self._transport = transport
         self.times = 0
         self.only: str | None = None  # the only operation that fails; None for all
-        self.answers_get_lost = False
+        self.lose_responses = False
         self.retry_after: int | None = None
 
     def call(self, verb: str, ask: bytes, body: Any = b"") -> Any:
         if self.times == 0 or self.only not in (None, verb):
             return self._transport.call(verb, ask, body)
         self.times -= 1
-        if self.answers_get_lost:
+        if self.lose_responses:
             self._transport.call(verb, ask, body)
         raise Unavailable(**({} if self.retry_after is None else {"retry_after_seconds": self.retry_after}))
 
@@ -91,13 +89,13 @@ class RecordingListener:
 
     def __init__(self) -> None:
         self.reports: list[Report] = []
-        self.troubles: list[str] = []
+        self.claim_errors: list[str] = []
 
     def settled(self, report: Report) -> None:
         self.reports.append(report)
 
-    def cannot_claim(self, trouble: TesseraError) -> None:
-        self.troubles.append(trouble.code)
+    def cannot_claim(self, error: TesseraError) -> None:
+        self.claim_errors.append(error.code)
 
 
 @pytest.fixture(scope="session")

@@ -21,9 +21,9 @@ from tessera.worker.store_access import ThreadedTransport
 from tests.worker.conftest import RecordingListener
 
 
-def now(act: Coroutine[Any, Any, Any]) -> Any:
+def run(coroutine: Coroutine[Any, Any, Any]) -> Any:
     """Run a coroutine and return its result."""
-    return asyncio.run(act)
+    return asyncio.run(coroutine)
 
 
 @pytest.fixture
@@ -39,34 +39,34 @@ def held(world, store, outage) -> Iterator[HeldLease]:
 
 def test_heartbeats_come_at_half_their_interval(held) -> None:
     """The next heartbeat is due after half of the queue's interval."""
-    assert now(held.heartbeat()) == (LeaseStatus.LIVE, 2)
+    assert run(held.heartbeat()) == (LeaseStatus.LIVE, 2)
 
 
 def test_lease_counts_as_live_until_just_before_its_deadline(world, held, outage) -> None:
     """During an outage, the lease counts as live until a fifth of a heartbeat interval before its expiry."""
     world.pass_seconds(6)
-    assert now(held.heartbeat())[0] is LeaseStatus.LIVE
+    assert run(held.heartbeat())[0] is LeaseStatus.LIVE
     outage.times = 2
 
     world.pass_seconds(7.1)
-    assert now(held.heartbeat())[0] is LeaseStatus.UNKNOWN
+    assert run(held.heartbeat())[0] is LeaseStatus.UNKNOWN
     world.pass_seconds(0.1)
-    assert now(held.heartbeat())[0] is LeaseStatus.EXPIRED
+    assert run(held.heartbeat())[0] is LeaseStatus.EXPIRED
 
 
 def test_expired_lease_was_not_handed_back(world, held) -> None:
     """An expired lease is lost, not handed back."""
     world.pass_seconds(8)
 
-    assert now(held.heartbeat())[0] is LeaseStatus.LOST
-    assert not now(held.was_handed_back())
+    assert run(held.heartbeat())[0] is LeaseStatus.LOST
+    assert not run(held.was_handed_back())
 
 
 def test_cancelled_lease_was_not_handed_back(store, held) -> None:
     """A cancelled task's lease was not handed back."""
     store.cancel(held.lease.task_id, "why not")
 
-    assert not now(held.was_handed_back())
+    assert not run(held.was_handed_back())
 
 
 @pytest.mark.parametrize("resumed", [False, True])
@@ -77,29 +77,29 @@ def test_parked_lease_was_handed_back(store, held, resumed) -> None:
         store.resume(held.lease.task_id, None)
         store.claim("q", "other")
 
-    assert now(held.heartbeat())[0] is LeaseStatus.LOST
-    assert now(held.was_handed_back())
+    assert run(held.heartbeat())[0] is LeaseStatus.LOST
+    assert run(held.was_handed_back())
 
 
 def test_failed_submit_was_handed_back(store, held) -> None:
     """A failure submitted under the lease's token counts as handed back."""
     store.submit(held.lease.task_id, 1, None, "key", ok=False)
 
-    assert now(held.was_handed_back())
+    assert run(held.was_handed_back())
 
 
 def test_unavailable_store_means_lost(held, outage) -> None:
     """If the store is unavailable, the lease does not count as handed back."""
     outage.times = 1
 
-    assert not now(held.was_handed_back())
+    assert not run(held.was_handed_back())
 
 
 def test_submit_is_retried_through_an_outage(held, outage, store) -> None:
     """A submit whose response was lost is retried while the lease may be live, and is stored once."""
-    outage.times, outage.answers_get_lost = 30, True
+    outage.times, outage.lose_responses = 30, True
 
-    receipt = now(held.submit(True, {"n": 1}, None))
+    receipt = run(held.submit(True, {"n": 1}, None))
 
     assert receipt.replayed
     assert len(store.results(held.lease.task_id)) == 1
@@ -111,13 +111,13 @@ def test_submit_gives_up_when_the_lease_expires(world, held, outage) -> None:
     world.pass_seconds(8)
 
     with pytest.raises(Unavailable):
-        now(held.submit(True, None, None))
+        run(held.submit(True, None, None))
     assert outage.times == 9 - 5
 
 
 def test_release_counts_no_failure(held, store) -> None:
     """A released task is ready again, with no failure counted."""
-    now(held.release(Release()))
+    run(held.release(Release()))
 
     task = store.task(held.lease.task_id)
     assert (task.state, task.failures) == ("ready", 0)
@@ -130,13 +130,13 @@ def test_stopping_worker_still_submits_its_result(store, outage, monkeypatch) ->
     task_id = store.enqueue(queue="q", kind="k", brief={})
     delayed = []
 
-    class Waits(RecordingListener):
+    class StoppingListener(RecordingListener):
         def cannot_hand_in(self, lease: models.Lease, seconds: float) -> None:
             delayed.append(lease.task_id)
             worker.stop()  # no grace period: only the submit is awaited
             asyncio.get_running_loop().call_later(0.2, outage.end)
 
-    worker = Worker("q", Tessera(outage), grace_seconds=0, poll_seconds=0.01, listener=Waits())
+    worker = Worker("q", Tessera(outage), grace_seconds=0, poll_seconds=0.01, listener=StoppingListener())
     worker.handles()(lambda lease, context: "an hour's work")
     outage.only, outage.times = "submit", 1_000_000
 
@@ -152,15 +152,15 @@ def test_active_work_gets_a_renewed_lease(world, store, held, outage) -> None:
     """
     for _ in range(149):  # until four seconds before the hard deadline
         world.pass_seconds(4)
-        assert now(held.heartbeat())[0] is LeaseStatus.LIVE
+        assert run(held.heartbeat())[0] is LeaseStatus.LIVE
     assert store.task(held.lease.task_id).fencing_token == 1
 
     held.report_progress({"progress": "page 9"})
-    outage.only, outage.times, outage.answers_get_lost = "heartbeat", 1, True
-    assert now(held.heartbeat())[0] is LeaseStatus.UNKNOWN
+    outage.only, outage.times, outage.lose_responses = "heartbeat", 1, True
+    assert run(held.heartbeat())[0] is LeaseStatus.UNKNOWN
     world.pass_seconds(6)
 
-    receipt = now(held.submit(True, "all pages", None))
+    receipt = run(held.submit(True, "all pages", None))
     assert (receipt.fencing_token, receipt.state) == (2, "done")
     task = store.task(receipt.task_id)
     assert (task.attempts, task.failures) == (1, 0)

@@ -15,14 +15,14 @@ def test_exit_0_with_json_is_the_output() -> None:
 
 
 @pytest.mark.parametrize("stdout", [b"", b" \n"])
-def test_exit_0_with_nothing_is_null(stdout) -> None:
+def test_exit_0_without_output_is_null(stdout) -> None:
     """A command that prints nothing submits null."""
     assert judge(0, stdout, b"") == Verdict(ok=True, output=None)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("text", [False, True])
-def test_output_is_read_as_windows_programs_print_it(encoding, text) -> None:
+def test_byte_order_mark_is_stripped(encoding, text) -> None:
     """A byte order mark is stripped from both JSON and text output."""
     assert judge(0, '"grün"\r\n'.encode(encoding), b"", text=text).output == ('"grün"' if text else "grün")
 
@@ -49,7 +49,7 @@ def test_exit_0_with_anything_else_fails(stdout) -> None:
         ("\0 \x1b[1mgrün\x1b[0m 🎄\n".encode(), "\0 \x1b[1mgrün\x1b[0m 🎄"),
     ],
 )
-def test_text_is_the_output_as_it_stands(stdout, output) -> None:
+def test_text_output_is_stdout_without_trailing_newlines(stdout, output) -> None:
     """With `text`, the output is stdout as a string without trailing newlines."""
     assert judge(0, stdout, b"noise", text=True) == Verdict(ok=True, output=output)
 

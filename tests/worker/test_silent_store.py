@@ -34,7 +34,7 @@ def service(path: Path) -> Iterator[Service]:
 
 
 @contextmanager
-def silent(service: Service) -> Iterator[None]:
+def frozen(service: Service) -> Iterator[None]:
     """Suspend the service's process for the duration of the block."""
     os.kill(service.process.pid, signal.SIGSTOP)
     try:
@@ -43,18 +43,18 @@ def silent(service: Service) -> Iterator[None]:
         os.kill(service.process.pid, signal.SIGCONT)
 
 
-class Work:
+class WorkerThread:
     """A worker in its own thread, with a handler that waits until it is interrupted."""
 
     def __init__(self, url: str, key: str, grace_seconds: float) -> None:
-        self.at_work, self.lost = threading.Event(), threading.Event()
+        self.started, self.lost = threading.Event(), threading.Event()
         self.worker = Worker("q", url, key=key, grace_seconds=grace_seconds, wait_seconds=1)
         self.worker.handles()(self._handle)
         self.thread = threading.Thread(target=self.worker.run)
         self.thread.start()
 
     def _handle(self, lease: object, context: tessera.worker.Context) -> None:
-        self.at_work.set()
+        self.started.set()
         try:
             context.wait(TIMEOUT_SECONDS * 4)
         except tessera.errors.StaleLease:
@@ -72,9 +72,9 @@ def key(path: Path, service: Service) -> str:
 
 def test_handler_learns_of_expiry_without_the_service(service: Service, key: str) -> None:
     """The handler learns of the three-second lease's expiry without any response from the service."""
-    work = Work(service.url, key, grace_seconds=0.1)
-    assert work.at_work.wait(TIMEOUT_SECONDS)
-    with silent(service):
+    work = WorkerThread(service.url, key, grace_seconds=0.1)
+    assert work.started.wait(TIMEOUT_SECONDS)
+    with frozen(service):
         assert work.lost.wait(TIMEOUT_SECONDS)
     work.worker.stop()
     work.thread.join(TIMEOUT_SECONDS)
@@ -83,9 +83,9 @@ def test_handler_learns_of_expiry_without_the_service(service: Service, key: str
 
 def test_worker_stops_although_the_service_is_frozen(service: Service, key: str) -> None:
     """The worker exits shortly after its grace period. A lease that it could not release just expires."""
-    work = Work(service.url, key, grace_seconds=0.5)
-    assert work.at_work.wait(TIMEOUT_SECONDS)
-    with silent(service):
+    work = WorkerThread(service.url, key, grace_seconds=0.5)
+    assert work.started.wait(TIMEOUT_SECONDS)
+    with frozen(service):
         began = time.monotonic()
         work.worker.stop()
         work.thread.join(TIMEOUT_SECONDS)

@@ -39,7 +39,7 @@ def program(backend, directory: Path) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def begun(directory: Path, *task_ids: str) -> None:
+def wait_until_started(directory: Path, *task_ids: str) -> None:
     """Wait until handlers have started on these tasks."""
     end = time.monotonic() + TIMEOUT_SECONDS
     while not all((directory / task_id).exists() for task_id in task_ids):
@@ -55,7 +55,7 @@ def test_signal_releases_the_task(backend, tmp_path, kind, number) -> None:
     """
     task_id = backend.enqueue(kind=kind)
     with program(backend, tmp_path) as process:
-        begun(tmp_path, task_id)
+        wait_until_started(tmp_path, task_id)
         process.send_signal(number)
         _, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
 
@@ -68,14 +68,14 @@ def test_result_within_the_grace_period_is_submitted(backend, tmp_path) -> None:
     """A handler that finishes within the grace period has its output stored."""
     task_id = backend.enqueue(kind="finish")
     with program(backend, tmp_path) as process:
-        begun(tmp_path, task_id)
+        wait_until_started(tmp_path, task_id)
         process.terminate()
         process.communicate(timeout=TIMEOUT_SECONDS)
 
     assert backend.owner.results(task_id)[0].output == "just in time"
 
 
-def test_an_idle_worker_ends_at_once(backend) -> None:
+def test_idle_worker_stops_immediately(backend) -> None:
     """`stop` interrupts an idle worker's long poll, and nothing more is claimed."""
     worker = backend.worker(parallel=3, wait_seconds=30, poll_seconds=600)
     worker.handles()(print)
@@ -97,12 +97,12 @@ def test_an_idle_worker_ends_at_once(backend) -> None:
 @pytest.mark.parametrize("backend", ["service"], indirect=True)
 def test_stopping_worker_claims_nothing_new(backend, monkeypatch) -> None:
     """The check for a lease obtained by the cancelled claim does not claim a newly enqueued task."""
-    asked, late = threading.Event(), []
+    claiming, late = threading.Event(), []
     claim, clear = WorkerRun._claim, WorkerRun._release_orphan
 
     async def claims(current_run, queues, key, wait_seconds, **more):
         """Keep long-polling claims from reaching the service, which could give them the late task."""
-        asked.set()
+        claiming.set()
         if wait_seconds:
             await asyncio.Event().wait()
         return await claim(current_run, queues, key, wait_seconds, **more)
@@ -117,7 +117,7 @@ def test_stopping_worker_claims_nothing_new(backend, monkeypatch) -> None:
     worker.handles()(print)
     running = threading.Thread(target=worker.run)
     running.start()
-    assert asked.wait(TIMEOUT_SECONDS)
+    assert claiming.wait(TIMEOUT_SECONDS)
     worker.stop()
     running.join(TIMEOUT_SECONDS)
 
@@ -127,17 +127,17 @@ def test_stopping_worker_claims_nothing_new(backend, monkeypatch) -> None:
 
 def test_stop_at_once_skips_the_grace_period(backend) -> None:
     """`stop(at_once=True)` skips the grace period."""
-    task_id, at_work = backend.enqueue(), threading.Event()
+    task_id, started = backend.enqueue(), threading.Event()
     worker = backend.worker(grace_seconds=600)
 
     @worker.handles()
     def deaf(lease, context):
-        at_work.set()
+        started.set()
         over.wait(TIMEOUT_SECONDS)
 
     over, running = threading.Event(), threading.Thread(target=worker.run)
     running.start()
-    assert at_work.wait(TIMEOUT_SECONDS)
+    assert started.wait(TIMEOUT_SECONDS)
     worker.stop()
     worker.stop(at_once=True)
     running.join(TIMEOUT_SECONDS)
@@ -152,15 +152,15 @@ def test_cancelled_worker_releases_its_tasks(backend) -> None:
     task_id = backend.enqueue()
 
     async def serve_for_a_while() -> None:
-        worker, at_work = backend.worker(grace_seconds=600), asyncio.Event()
+        worker, started = backend.worker(grace_seconds=600), asyncio.Event()
 
         @worker.handles()
         async def work(lease, context):
-            at_work.set()
+            started.set()
             await asyncio.sleep(600)
 
         serving = asyncio.create_task(worker.serve())
-        await at_work.wait()
+        await started.wait()
         serving.cancel()
         with pytest.raises(asyncio.CancelledError):
             await serving
@@ -185,7 +185,7 @@ def test_worker_cannot_run_twice_concurrently(backend) -> None:
     assert worker.run_once() is None
 
 
-def test_signals_are_as_they_were_afterwards(backend) -> None:
+def test_signal_handlers_are_restored(backend) -> None:
     """Running in the main thread restores the previous signal handlers afterwards."""
     former = [signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)]
     backend.enqueue()

@@ -17,10 +17,10 @@ from tessera.worker.lease_clock import StoreClock, deadline_us
 TIMEOUT_SECONDS = 30
 
 
-def test_work_that_comes_is_taken_at_once(backend) -> None:
+def test_idle_worker_claims_new_tasks_promptly(backend) -> None:
     """An idle worker picks up a new task promptly."""
     worker = backend.worker(poll_seconds=0.05, wait_seconds=30)
-    came, taken = [], []
+    enqueued, taken = [], []
     ready = threading.Event()
     worker._listener.settled = lambda report: ready.set()
 
@@ -34,35 +34,35 @@ def test_work_that_comes_is_taken_at_once(backend) -> None:
     assert ready.wait(TIMEOUT_SECONDS)  # the worker is idle from here on
     for _ in range(3):
         ready.clear()
-        came.append(time.monotonic())
+        enqueued.append(time.monotonic())
         backend.enqueue()
         assert ready.wait(TIMEOUT_SECONDS)
     worker.stop()
     running.join(TIMEOUT_SECONDS)
 
-    assert min(took - at for at, took in zip(came, taken[1:], strict=True)) < 1
+    assert min(took - at for at, took in zip(enqueued, taken[1:], strict=True)) < 1
 
 
 def test_claim_outage_is_reported_and_retried(store, outage) -> None:
     """An unanswered claim is retried with the same idempotency key and costs no attempt."""
-    outage.only, outage.times, outage.answers_get_lost = "claim", 2, True
+    outage.only, outage.times, outage.lose_responses = "claim", 2, True
     store.define_queue("q", heartbeat_seconds=600)
     task_id = store.enqueue(queue="q", kind="k", brief={})
-    worker = Worker("q", Tessera(outage), listener=Silent(), poll_seconds=0.01)
+    worker = Worker("q", Tessera(outage), listener=CountingListener(), poll_seconds=0.01)
     worker.handles()(lambda lease, context: lease.attempts)
 
     worker.run(drain=True)
 
-    assert worker._listener.troubles == ["unavailable"] * 2
+    assert worker._listener.claim_errors == ["unavailable"] * 2
     assert store.results(task_id)[0].output == 1
 
 
-def test_a_retry_after_is_kept(store, outage) -> None:
+def test_retry_after_is_honoured(store, outage) -> None:
     """The worker honours Retry-After."""
     outage.only, outage.times, outage.retry_after = "claim", 1, 1
     store.define_queue("q", heartbeat_seconds=600)
     store.enqueue(queue="q", kind="k", brief={})
-    worker = Worker("q", Tessera(outage), listener=Silent(), poll_seconds=0.01)
+    worker = Worker("q", Tessera(outage), listener=CountingListener(), poll_seconds=0.01)
     worker.handles()(print)
 
     before = time.monotonic()
@@ -71,7 +71,7 @@ def test_a_retry_after_is_kept(store, outage) -> None:
     assert time.monotonic() - before >= 1
 
 
-def test_workers_outlive_a_service(tmp_path: Path) -> None:
+def test_workers_survive_a_service_restart(tmp_path: Path) -> None:
     """Workers continue through a service's crash and restart, and each task is completed once."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as owner:
@@ -81,7 +81,9 @@ def test_workers_outlive_a_service(tmp_path: Path) -> None:
     half, settled = threading.Event(), []
     with serving(path) as service:
         port = int(service.url.rpartition(":")[2])
-        worker = Worker("q", tessera.Client(service.url, key), parallel=4, listener=Silent(settled, half))
+        worker = Worker(
+            "q", tessera.Client(service.url, key), parallel=4, listener=CountingListener(settled, half)
+        )
         worker.handles()(lambda lease, context: lease.brief["n"])
         running = threading.Thread(target=lambda: worker.run(drain=True))
         running.start()
@@ -99,12 +101,12 @@ def test_workers_outlive_a_service(tmp_path: Path) -> None:
         assert owner.counts(recount=True).agree
 
 
-class Silent:
+class CountingListener:
     """A listener that records events and signals when twenty tasks have ended."""
 
     def __init__(self, settled: list[str] | None = None, half: threading.Event | None = None) -> None:
         self.words = [] if settled is None else settled
-        self.troubles: list[str] = []
+        self.claim_errors: list[str] = []
         self._half = half
 
     def settled(self, report) -> None:
@@ -112,8 +114,8 @@ class Silent:
         if self._half is not None and len(self.words) == 20:
             self._half.set()
 
-    def cannot_claim(self, trouble) -> None:
-        self.troubles.append(trouble.code)
+    def cannot_claim(self, error) -> None:
+        self.claim_errors.append(error.code)
 
 
 @pytest.mark.parametrize(("sent", "deadline"), [(0, 7.2), (-5, 2.2), (3, 10.2)])

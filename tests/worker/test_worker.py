@@ -34,7 +34,7 @@ def test_output_is_submitted(backend) -> None:
 
 def test_a_handler_may_be_a_coroutine(backend) -> None:
     """Async functions and async callables run on the worker's event loop."""
-    one, two = backend.enqueue(kind="a"), backend.enqueue(kind="b")
+    first, second = backend.enqueue(kind="a"), backend.enqueue(kind="b")
     worker = backend.worker()
 
     @worker.handles("a")
@@ -49,7 +49,7 @@ def test_a_handler_may_be_a_coroutine(backend) -> None:
     worker.handles("b")(Caller())
     worker.run(drain=True)
 
-    assert [backend.owner.results(task_id)[0].output for task_id in (one, two)] == [True, "called"]
+    assert [backend.owner.results(task_id)[0].output for task_id in (first, second)] == [True, "called"]
 
 
 def test_only_kinds_with_a_handler_are_claimed(backend) -> None:
@@ -152,7 +152,7 @@ def test_an_exception_fails_the_attempt(backend, error, text) -> None:
 
 
 @pytest.mark.parametrize(
-    ("answer", "why"),
+    ("outcome", "why"),
     [
         ("x" * (1 << 20), "the output was rejected: output: more than"),
         (Split([]), "the task could not be split: "),
@@ -164,18 +164,18 @@ def test_an_exception_fails_the_attempt(backend, error, text) -> None:
     ],
     ids=["large", "no children", "no queue", "no schema", "no delay", "no JSON", "no number"],
 )
-def test_rejected_outcome_fails_the_attempt(backend, answer, why) -> None:
+def test_rejected_outcome_fails_the_attempt(backend, outcome, why) -> None:
     """An outcome that the store rejects fails the attempt with the store's message."""
     task_id = backend.enqueue()
     worker = backend.worker()
-    worker.handles()(lambda lease, context: answer)
+    worker.handles()(lambda lease, context: outcome)
 
     assert worker.run_once().word == "failed"
     assert (backend.owner.task(task_id).last_error or "").startswith(why)
 
 
-@pytest.mark.parametrize("answer", [None, 7])
-def test_a_handler_may_end_its_lease_itself(backend, answer) -> None:
+@pytest.mark.parametrize("outcome", [None, 7])
+def test_a_handler_may_end_its_lease_itself(backend, outcome) -> None:
     """If the handler submits a result itself, the worker submits nothing more."""
     task_id = backend.enqueue()
     worker = backend.worker()
@@ -183,7 +183,7 @@ def test_a_handler_may_end_its_lease_itself(backend, answer) -> None:
     @worker.handles()
     def submit(lease, context):
         context.store.submit(lease.task_id, lease.fencing_token, "mine", f"{lease.task_id}:1")
-        return answer
+        return outcome
 
     assert worker.run_once().word == "handed back"
     assert [result.output for result in backend.owner.results(task_id)] == ["mine"]
@@ -191,7 +191,7 @@ def test_a_handler_may_end_its_lease_itself(backend, answer) -> None:
 
 def test_unfit_stops_the_worker(backend) -> None:
     """`Unfit` releases the task without a failure, stops the worker and is re-raised."""
-    one, two = backend.enqueue(), backend.enqueue()
+    first, second = backend.enqueue(), backend.enqueue()
     worker = backend.worker()
 
     @worker.handles()
@@ -200,12 +200,12 @@ def test_unfit_stops_the_worker(backend) -> None:
 
     with pytest.raises(Unfit, match="no compiler"):
         worker.run()
-    tasks = [backend.owner.task(task_id) for task_id in (one, two)]
+    tasks = [backend.owner.task(task_id) for task_id in (first, second)]
     assert [(task.state, task.failures) for task in tasks] == [("ready", 0)] * 2
     assert sum(task.attempts for task in tasks) == 1
 
 
-def test_a_refused_claim_ends_the_worker(backend) -> None:
+def test_rejected_claim_stops_the_worker(backend) -> None:
     """A claim on a missing queue raises instead of being retried."""
     worker = Worker("absent", backend.owner, listener=backend.worker()._listener)
     worker.handles()(print)
@@ -230,11 +230,11 @@ def test_claim_error_has_a_short_traceback(served) -> None:
         Worker("q", served[0], key="tessera_none")
 
 
-def test_handlers_work_at_the_same_time(backend) -> None:
+def test_handlers_run_concurrently(backend) -> None:
     """With `parallel=3`, three handlers run concurrently, and `drain` waits for all of them."""
     ids = [backend.enqueue() for _ in range(3)]
-    worker, meeting = backend.worker(parallel=3), threading.Barrier(3)
-    worker.handles()(lambda lease, context: meeting.wait(20) >= 0)
+    worker, barrier = backend.worker(parallel=3), threading.Barrier(3)
+    worker.handles()(lambda lease, context: barrier.wait(20) >= 0)
 
     worker.run(drain=True)
 
