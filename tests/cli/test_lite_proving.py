@@ -13,13 +13,13 @@ import apsw
 import pytest
 
 from tessera.library import Tessera
-from tests.lite.workspace_helpers import ROLE, furnish, put, won
+from tests.lite.workspace_helpers import ROLE, put, set_up_workspace, won
 
 
 @pytest.fixture
 def topic(store: Tessera) -> str:
     """The topic of a role in which three claims were won."""
-    furnish(store)
+    set_up_workspace(store)
     for number in range(3):
         put(store, task_id=f"t_{number}")
         won(store)
@@ -100,7 +100,7 @@ def test_export_includes_every_page(
     cli: Any, topic: str, store: Tessera, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Exports follow pagination to the end and include only the given topic's claims."""
-    furnish(store, "ws_b", "letters")
+    set_up_workspace(store, "ws_b", "letters")
     put(store, "ws_b", "letters")
     won(store, "letters")
     monkeypatch.setattr("tessera.cli.lite.verify.PAGE_MAX", 2)

@@ -247,7 +247,7 @@ def test_verify_reports_a_damaged_ledger(message: MessageCli) -> None:
 
 def test_abandon_needs_confirmation(message: MessageCli) -> None:
     """`abandon` shows what would be lost and asks for confirmation, unless `--yes` is given."""
-    from tests.messages.ground import run
+    from tests.messages.catalog_helpers import run
 
     died = run(message.catalog, "send", "h.bob", "--as", "h.alice", "-m", "x", at="message.active")
     assert died.returncode == 137
