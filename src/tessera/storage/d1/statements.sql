@@ -28,7 +28,7 @@ where marks.number < excluded.number;
 
 -- name: was_given_up
 -- row: Scalar
--- Returns 1 if a writer's last batch was abandoned.
+-- Return 1 if a writer's last batch was abandoned.
 select given_up as value from marks where writer = :writer and number = :number;
 
 -- name: add_old_marks

@@ -44,7 +44,7 @@ def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
     finally:
         done.set()
         renewing.join()
-        database.ask([bind_values(database.prepared["stop_watching"].text, (hold, database.node))])
+        database.ask([bind_values(database.prepared["let_go"].text, (hold, database.node))])
 
 
 def _acquire(database: Database, name: str, hold: Hold) -> bool:
