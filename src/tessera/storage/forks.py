@@ -53,9 +53,7 @@ def register_fork_hooks(engine: ForkHooks) -> None:
 
 
 def abandon(connection: apsw.Connection) -> None:
-    """Close an inherited, paused connection in the child, without checkpointing the parent's write-ahead
-    log.
-    """
+    """Close an inherited, paused connection in the child, without running a checkpoint."""
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
     connection.close(True)
 

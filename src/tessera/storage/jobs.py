@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
 log = logger("tessera.storage")
-_is_patient = attrgetter("low_priority")
+_is_low_priority = attrgetter("low_priority")
 AGAIN = object()  # an outcome: commit the processed overdue work, then retry in the next transaction
 
 
@@ -55,8 +55,8 @@ class Job:
         self.answer = answer
         self.outcome: Any = None
         self.provisional = getattr(verb, "provisional", False)
-        self.low_priority = getattr(verb, "low_priority", False)  # low priority
-        self.urgent = getattr(verb, "urgent", False)  # high priority
+        self.low_priority = getattr(verb, "low_priority", False)
+        self.urgent = getattr(verb, "urgent", False)
         self.number = 0  # the commit that must be on disk before the outcome is delivered
         self.overdue_processed = 0
         self.backlog: Backlog | None = None  # set between the operation's transactions
@@ -71,7 +71,7 @@ def name_of(verb: Verb) -> str:
 
 def answer(jobs: list[Job]) -> None:
     """Deliver each job's outcome, low-priority jobs last. A failing callback is logged and skipped."""
-    for job in sorted(jobs, key=_is_patient):
+    for job in sorted(jobs, key=_is_low_priority):
         assert job.answer is not None
         try:
             job.answer(job.outcome)

@@ -87,7 +87,6 @@ def run_steps(
             else:
                 step = operation.send(value)
     except StopIteration as end:
-        result: Answer = end.value
-        return result
+        return end.value
     finally:
         operation.close()

@@ -51,7 +51,6 @@ async def run_steps_async(
             else:
                 step = operation.send(value)
     except StopIteration as end:
-        result: Answer = end.value
-        return result
+        return end.value
     finally:
         operation.close()

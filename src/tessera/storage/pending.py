@@ -38,9 +38,7 @@ class Pending:
         self.after.clear()
 
     def committed(self) -> None:
-        """Clear the buffers after a commit, but keep its callbacks even if the next transaction rolls
-        back.
-        """
+        """Clear the buffers after a commit. Its callbacks stay due even if a later transaction fails."""
         self._due += self.after
         self.clear()
 
@@ -110,3 +108,18 @@ class PendingTransaction(ABC):
 
     def after_commit(self, callback: Callable[[], None]) -> None:
         self._after.append(callback)
+
+
+class RemoteTransaction(PendingTransaction):
+    """A transaction on PostgreSQL or D1. Due times are not cached, because other nodes can change them."""
+
+    __slots__ = ()
+
+    def alarm(self, queue: int, at: int) -> None:
+        """Do nothing, since due times are not cached."""
+
+    nothing_due_before = alarm
+
+    def quiet(self, queue: int) -> bool:
+        """Return True only if the queue's overdue work was skipped."""
+        return queue in self.passed_over

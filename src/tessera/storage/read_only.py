@@ -10,6 +10,7 @@ class ReadOnly:
 
     __slots__ = ()
     writable = True
+    overdue_processed = 0
 
     def _reject(self, *_: object, **__: object) -> NoReturn:
         raise AssertionError("a read-only operation must not write")

@@ -24,9 +24,7 @@ class Clock:
         self.scripted = runtime.now_us if runtime.scripted else _never
 
     def instant(self, reading: int, seen: int) -> int:
-        """Return a transaction's timestamp, given the database's clock `reading` and the latest stored
-        time.
-        """
+        """Return a transaction's timestamp, given the database's clock and the latest stored time."""
         with self._lock:
             elapsed = self._elapsed_us()
             advanced = self.last + elapsed - self._last_elapsed

@@ -68,9 +68,14 @@ def partial(file: str, runtime: Runtime, mode: int) -> Iterator[str]:
     try:
         yield name
     finally:
-        for suffix in ("", *SIDECARS):
-            with suppress(FileNotFoundError):
-                os.unlink(name + suffix)
+        Path(name).unlink(missing_ok=True)
+        remove_sidecars(name)
+
+
+def remove_sidecars(file: str) -> None:
+    """Delete the files that SQLite keeps next to a database, if there are any."""
+    for suffix in SIDECARS:
+        Path(file + suffix).unlink(missing_ok=True)
 
 
 class StoreFiles:

@@ -3,8 +3,11 @@
 The tables are read from the schema, so new tables are included automatically.
 """
 
+# ruff: noqa: S608 - the statements contain only names from the schema
+
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache
@@ -12,6 +15,8 @@ from typing import Any, Final, Protocol
 
 import apsw
 
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidRequest
 from tessera.storage.port import Verb
 from tessera.storage.sqlite.migrate import migrations, schema
 
@@ -38,12 +43,16 @@ class Table:
         """Return a row's primary key."""
         return tuple(row[self.columns.index(column)] for column in self.key)
 
+    def last_key_query(self, expression: Callable[[str], str] = str) -> str:
+        """Return the query for the highest key. `expression` gives the SQL that selects a column."""
+        columns = ", ".join(map(expression, self.key))
+        descending = ", ".join(f"{column} desc" for column in self.key)
+        return f"select {columns} from {self.name} order by {descending} limit 1"
+
 
 @cache
 def tables() -> tuple[Table, ...]:
-    """Return all tables in foreign key order, then schema order, except derived ones such as search
-    indexes.
-    """
+    """Return all tables, except search indexes, in foreign key order and then in schema order."""
     file = apsw.Connection(":memory:")
     file.execute(schema(migrations()))
     kinds = {row[1]: row[2] for row in file.execute("pragma table_list")}
@@ -65,6 +74,11 @@ def tables() -> tuple[Table, ...]:
     return tuple(found.values())
 
 
+def large_tables() -> list[Table]:
+    """Return the tables that are not in `SMALL_TABLES`, in foreign key order."""
+    return [table for table in tables() if table.name not in SMALL_TABLES]
+
+
 def _refers_to(file: apsw.Connection, name: str) -> set[str]:
     return {row[2] for row in file.execute(f"pragma foreign_key_list({name})")}
 
@@ -76,26 +90,65 @@ def after(table: Table, start: Row | None, placeholder: Callable[[int], str]) ->
     return f"{'' if start is None else f'where ({key}) > ({placeholders}) '}order by {key}"
 
 
-class Source(Protocol):
-    """The store being copied. It cannot change while this object is open."""
+class BaseEndpoint(ABC):
+    """The base class of sources and targets, with the queries that are the same on every database."""
 
-    shown: str  # its location, without a password
-    identity: str  # identifies the store and its current state
+    _META_TEXT = "value"  # the column of the `meta` table that holds text
 
     def count(self, table: Table) -> int:
         """Return the number of rows in a table."""
+        return self._scalar(f"select count(*) as rows from {table.name}")
+
+    def kept(self, table: Table, row: Row) -> Row:
+        """Return a row as this database would store it. By default, it is unchanged."""
+        return row
+
+    @abstractmethod
+    def _scalar(self, sql: str) -> Any:
+        """Return the single value that a query selects, or None if it returns no row."""
+
+    def _meta_text(self, name: str) -> Any:
+        return self._scalar(f"select {self._META_TEXT} from meta where name = '{name}'")
+
+    def _identity(self) -> str:
+        """Return a string that identifies the store and its current state."""
+        last_seq = self._scalar("select max(seq) as seq from events")
+        last_instant = self._scalar("select value from meta where name = 'last_instant'")
+        return json_text([self._meta_text("store_id"), last_seq, last_instant])
+
+    def _require_empty(self, identity: str) -> None:
+        """Raise `InvalidRequest` if the database has data. A newly initialized store counts as empty."""
+        for table in large_tables():
+            new = " where created_at is not null" if table.name == "buckets" else ""
+            if self._scalar(f"select 1 as one from {table.name}{new} limit 1"):
+                is_same = identity == self._identity()
+                advice = "it is this store, so the move is complete" if is_same else "use an empty database"
+                raise InvalidRequest(f"the database already contains a store: {advice}")
+
+
+class _Store(Protocol):
+    """The interface that the source and the target of a copy share."""
+
+    shown: str  # its location, without a password
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
         """Yield a table's rows after key `start`, in key order."""
 
     def close(self) -> None:
-        """Close the source without changing it."""
+        """Close the database. A target keeps the copied data, so that the copy can be resumed."""
 
 
-class Target(Protocol):
+class Source(_Store, Protocol):
+    """The store being copied. It cannot change while this object is open."""
+
+    identity: str  # identifies the store and its current state
+
+    def count(self, table: Table) -> int:
+        """Return the number of rows in a table."""
+
+
+class Target(_Store, Protocol):
     """The destination of a copy. It cannot be opened as a store until the copy is complete."""
-
-    shown: str
 
     def begin(self, identity: str) -> bool:
         """Prepare to receive the store with this identity. Return True if an interrupted copy can be resumed.
@@ -118,14 +171,8 @@ class Target(Protocol):
     def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
         """Run a catalogue statement once per parameter set, atomically."""
 
-    def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        """Yield a table's rows after key `start`, in key order."""
-
     def look(self, query: Verb, *args: Any) -> Any:
         """Run a read-only operation on the copied data."""
 
     def finish(self) -> None:
         """Mark the copy as complete, so that it can be opened as a store."""
-
-    def close(self) -> None:
-        """Close the target. Copied data remains, so that the copy can be resumed."""

@@ -19,7 +19,7 @@ from tessera.storage.d1.statements import BoundStatement
 from tessera.storage.d1.store_locks import Hold, held
 from tessera.storage.d1.transfer import pages
 from tessera.storage.sqlite.transfer import SqliteTarget
-from tessera.storage.transfer_tables import SMALL_TABLES, Row, Table, tables
+from tessera.storage.transfer_tables import SMALL_TABLES, Row, Table, large_tables, tables
 
 _KEY: Final = ("a", "b", "c", "d")  # a changed row's key columns; most tables use fewer
 _CHANGES: Final = f"create table changes (place integer primary key, name text not null, {', '.join(_KEY)})"
@@ -47,7 +47,7 @@ def copy(database: Database, target: SqliteTarget, on_progress: ProgressCallback
                 left = _last_change(database) - position
             with held(database):
                 _apply_changes(database, target, position, _last_change(database))
-                if _sizes(database) != [target.count(table) for table in _long_tables()]:
+                if _sizes(database) != [target.count(table) for table in large_tables()]:
                     raise Unavailable("the copy does not match the store; try again", definite=True)
         finally:
             database.ask(list(_drop_triggers()))
@@ -57,22 +57,18 @@ def _apply_changes(database: Database, target: SqliteTarget, after: int, last: i
     """Recopy the rows affected by the changes numbered from `after` + 1 to `last`."""
     for first in range(after, last, _CHANGES_PER_BATCH):
         these = f"from changes where place > {first} and place <= {min(first + _CHANGES_PER_BATCH, last)}"
-        changed = {
-            name for (name,) in database.ask([BoundStatement(f"select distinct name {these}")]).rows[0]
-        }
+        changed = {name for (name,) in database.rows(f"select distinct name {these}")}
         for table in (candidate for candidate in tables() if candidate.name in changed):
             keys = f"select distinct {', '.join(_KEY[: len(table.key)])} {these} and name = '{table.name}'"
             if table.name not in SMALL_TABLES:
-                target.exchange(table, map(tuple, database.ask([BoundStatement(keys)]).rows[0]), [])
+                target.exchange(table, map(tuple, database.rows(keys)), [])
             among = f"select * from {table.name} where ({', '.join(table.key)}) in ({keys})"
             for page in _pages(database, table, among):
                 _put(target, table, page)
 
 
 def _pages(database: Database, table: Table, among: str | None = None) -> Iterator[list[Row]]:
-    """Yield a table's rows in pages, optionally only those that `among` selects. A small table is one
-    page.
-    """
+    """Yield pages of a table's rows, or of those that `among` selects. A small table is one page."""
     if table.name in SMALL_TABLES:
         yield [row for page in pages(database, table) for row in page]
     else:
@@ -87,9 +83,7 @@ def _put(target: SqliteTarget, table: Table, page: list[Row]) -> None:
 
 
 def _create_triggers() -> Iterator[BoundStatement]:
-    """Yield the triggers that record changes. If this process dies, they stop firing when its lock
-    expires.
-    """
+    """Yield the triggers that record changes. They fire only while this process's lock is valid."""
     for table in tables():
         into = f"insert into changes (name, {', '.join(_KEY[: len(table.key)])})"
         for action, rows in (("insert", ["new"]), ("update", ["old", "new"]), ("delete", ["old"])):
@@ -109,16 +103,9 @@ def _drop_triggers() -> Iterator[BoundStatement]:
 
 
 def _last_change(database: Database) -> int:
-    found: int = database.ask([BoundStatement("select coalesce(max(place), 0) as last from changes")]).rows[
-        0
-    ][0][0]
-    return found
-
-
-def _long_tables() -> list[Table]:
-    return [table for table in tables() if table.name not in SMALL_TABLES]
+    return database.rows("select coalesce(max(place), 0) as last from changes")[0][0]
 
 
 def _sizes(database: Database) -> list[int]:
-    counted = [BoundStatement(f"select count(*) as rows from {table.name}") for table in _long_tables()]
+    counted = [BoundStatement(f"select count(*) as rows from {table.name}") for table in large_tables()]
     return [rows[0][0] for rows in database.ask(counted).rows]

@@ -59,6 +59,10 @@ class Database:
             except (Unreachable, NoResponse) as error:
                 self.wait_or_raise(backoff, error)
 
+    def rows(self, sql: str) -> list[list[Any]]:
+        """Run one query that has no parameters, with retries, and return its rows."""
+        return self.ask([BoundStatement(sql)]).rows[0]
+
     def backoff(self) -> Backoff:
         """Start the retry deadline of one step."""
         return Backoff(self.runtime, self.closing)

@@ -18,6 +18,7 @@ from tessera.storage.d1.statements import (
     Part,
     Prepared,
     as_rows,
+    bind_named,
     bind_values,
     chunks,
     combined,
@@ -36,8 +37,7 @@ _SINGLE_COMPARISONS_MAX: Final = 8  # per statement; more reads are compared thr
 
 def require(condition: Part, name: str) -> BoundStatement:
     """Return a statement that aborts its batch unless a condition holds."""
-    statement = prepared()["lost"]
-    return bind_values(statement.text, statement.bind({"is_so": condition, "what": f"lost {name} "}))
+    return bind_named("lost", is_so=condition, what=f"lost {name} ")
 
 
 def conflict_in(error: Rejected) -> str | None:

@@ -88,7 +88,7 @@ def read_schema_state(database: Database) -> SchemaState:
     try:
         [[version, database.node]], _, part = database.ask(list(map(BoundStatement, _FOUND))).rows
     except Rejected as rejected:
-        if database.ask([BoundStatement(_TABLES)]).rows[0]:
+        if database.rows(_TABLES):
             raise Unavailable(
                 "this D1 database contains other tables and no Tessera store: create a dedicated database",
                 definite=True,

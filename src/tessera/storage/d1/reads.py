@@ -122,9 +122,7 @@ class Reads:
             raise self._failure
 
     def _earlier_equivalent(self, read: Read) -> Read:
-        """Return the earlier attempt's read that differs from `read` only by the elapsed time, or else
-        `read`.
-        """
+        """Return the earlier attempt's read that differs only by the elapsed time, or `read` if none does."""
         if self._earlier is None or not self._now:
             return read
         passed = self._now - self._earlier._now

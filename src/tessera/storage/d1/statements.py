@@ -121,9 +121,7 @@ def decode_row(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
 
 
 class Prepared:
-    """A catalogue statement for D1: its SQL, its row decoding, and SQL to check that its result is
-    unchanged.
-    """
+    """A catalogue statement for D1, with its row decoder and the SQL that detects a changed result."""
 
     __slots__ = (
         "_compared_as",
@@ -309,9 +307,7 @@ def as_rows(args: Sequence[Sequence[object]]) -> str:
 
 
 def pieces(rows_given: Sequence[tuple[object, ...]]) -> Iterator[list[tuple[object, ...]]]:
-    """Split rows into lists whose JSON fits in a D1 value. A large row, or one with bytes, gets its own
-    list.
-    """
+    """Split rows into lists whose JSON fits in a D1 value. Large or binary rows get a list each."""
     return chunks(rows_given, _json_bytes, D1_JSON_BYTES_MAX)
 
 
@@ -356,6 +352,12 @@ def prepared() -> Mapping[str, Prepared]:
     """Return the statements of the store and of this engine, loaded once per process."""
     statements = {**catalogue.load(dialect=catalogue.D1), **catalogue.load(("storage/d1",), catalogue.D1)}
     return {name: Prepared(statement) for name, statement in statements.items()}
+
+
+def bind_named(name: str, /, **params: object) -> BoundStatement:
+    """Bind named parameters to a statement of the catalogue."""
+    statement = prepared()[name]
+    return bind_values(statement.text, statement.bind(params))
 
 
 @cache

@@ -10,7 +10,7 @@ from typing import Final
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.storage.d1.database import Database
-from tessera.storage.d1.statements import bind_values
+from tessera.storage.d1.statements import bind_named
 
 HELD_SECONDS: Final = 60  # a lock expires this long after its last renewal
 _RENEW_SECONDS: Final = 15
@@ -44,13 +44,12 @@ def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
     finally:
         done.set()
         renewing.join()
-        database.ask([bind_values(database.prepared["let_go"].text, (hold, database.node))])
+        database.ask([bind_named("let_go", hold=hold, holder=database.node)])
 
 
 def _acquire(database: Database, name: str, hold: Hold) -> bool:
-    statement = database.prepared[name]
-    args = statement.bind({"hold": hold, "holder": database.node, "seconds": HELD_SECONDS})
-    return bool(database.ask([bind_values(statement.text, args)]).rows[0])
+    statement = bind_named(name, hold=hold, holder=database.node, seconds=HELD_SECONDS)
+    return bool(database.ask([statement]).rows[0])
 
 
 def _renew(database: Database, hold: Hold, done: threading.Event) -> None:

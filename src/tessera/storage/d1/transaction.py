@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from tessera.storage.d1.reads import Reads
 from tessera.storage.hints import Read
-from tessera.storage.pending import Pending, PendingTransaction
+from tessera.storage.pending import Pending, RemoteTransaction
 from tessera.storage.read_only import ReadOnly
 
 # Statements that operations run once per task. A sequence of statements from one group is merged into one
@@ -64,7 +64,7 @@ class OperationLog:
         self.writes.append(Write(name, rows, may_be_noop=True))
 
 
-class D1Transaction(PendingTransaction):
+class D1Transaction(RemoteTransaction):
     """One operation's view of the store, which records its reads and buffers its writes."""
 
     __slots__ = ("_overdue_max", "_reads", "decided")
@@ -85,11 +85,16 @@ class D1Transaction(PendingTransaction):
         return self._reads.now
 
     def one(self, name: str, /, **params: object) -> Any:
-        rows = self._rows(name, params)
+        rows = self.all(name, **params)
         return rows[0] if rows else None
 
     def all(self, name: str, /, **params: object) -> list[Any]:
-        return self._rows(name, params)
+        assert not self.wrote, f"read {name} after the first write"
+        if self._overdue_max is not None and name in _OVERDUE and isinstance(limit := params["limit"], int):
+            params["limit"] = min(limit, self._overdue_max)
+        read = self._reads.read(name, params)
+        self.decided.reads[read] = None
+        return self._reads.rows(read)
 
     def write(self, name: str, /, **params: object) -> None:
         self.wrote = True
@@ -104,39 +109,19 @@ class D1Transaction(PendingTransaction):
         serials = [row.serial for row in rows] if name == "save_task" else []
         self.decided.write(name, [values(row) for row in rows], serials)
 
-    def alarm(self, queue: int, at: int) -> None:
-        """Do nothing. Due times are not cached, because other processes can change them."""
-
-    def quiet(self, queue: int) -> bool:
-        """Return True only if the queue's overdue work was skipped, since due times are not cached."""
-        return queue in self.passed_over
-
-    def nothing_due_before(self, queue: int, at: int) -> None:
-        """Do nothing, since due times are not cached."""
-
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
         self.wrote = True
         values = attrgetter(*self._reads.params(name))
         self.decided.write_any(name, [values(row) for row in rows])
 
-    def _rows(self, name: str, params: dict[str, object]) -> list[Any]:
-        assert not self.wrote, f"read {name} after the first write"
-        if self._overdue_max is not None and name in _OVERDUE and isinstance(limit := params["limit"], int):
-            params["limit"] = min(limit, self._overdue_max)
-        read = self._reads.read(name, params)
-        self.decided.reads[read] = None
-        return self._reads.rows(read)
-
 
 class D1Snapshot(ReadOnly):
     """A read-only operation's view of the store."""
 
-    __slots__ = ("_reads", "overdue_processed", "writable")
+    __slots__ = ("_reads",)
 
     def __init__(self, reads: Reads) -> None:
         self._reads = reads
-        self.overdue_processed = 0
-        self.writable = True
 
     @property
     def now(self) -> int:

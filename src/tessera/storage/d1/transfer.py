@@ -12,8 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS, migrate
@@ -33,7 +32,16 @@ from tessera.storage.d1.statements import (
 from tessera.storage.d1.store_locks import held
 from tessera.storage.d1.worker import REQUEST_BYTES_MAX
 from tessera.storage.port import Verb
-from tessera.storage.transfer_tables import DERIVED, MARK, SMALL_TABLES, Row, Table, after, tables
+from tessera.storage.transfer_tables import (
+    DERIVED,
+    MARK,
+    SMALL_TABLES,
+    BaseEndpoint,
+    Row,
+    Table,
+    after,
+    large_tables,
+)
 
 _ROWS_PER_PAGE: Final = 5_000
 _BUT_MARK: Final = f"where name <> '{MARK}'"
@@ -59,7 +67,7 @@ def pages(
         most = min(_ROWS_PER_PAGE, 4 * len(page))  # do not measure thousands of large rows to return a few
 
 
-class _Endpoint:
+class _Endpoint(BaseEndpoint):
     """A D1 database that is locked against other writers."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
@@ -82,18 +90,8 @@ class _Endpoint:
     def close(self) -> None:
         self._open.close()
 
-    def _identity(self) -> str:
-        """Return a string that identifies the store and its current state."""
-        return json_text(
-            [
-                self._scalar("select value from meta where name = 'store_id'"),
-                self._scalar("select max(seq) as seq from events"),
-                self._scalar("select value from meta where name = 'last_instant'"),
-            ]
-        )
-
-    def _scalar(self, sql: str, *args: object) -> Any:
-        rows = self._database.ask([bind_values(sql, args)]).rows[0]
+    def _scalar(self, sql: str) -> Any:
+        rows = self._database.rows(sql)
         return rows[0][0] if rows else None
 
 
@@ -103,23 +101,19 @@ class D1Source(_Endpoint):
     def __init__(self, url: str, runtime: Runtime) -> None:
         super().__init__(url, runtime)
         try:
-            if self._scalar("select value from meta where name = ?1", MARK) is not None:
+            if self._meta_text(MARK) is not None:
                 raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
             self.identity = self._identity()
         except BaseException:
             self.close()
             raise
 
-    def count(self, table: Table) -> int:
-        found: int = self._scalar(f"select count(*) as rows from {table.name}")
-        return found
-
 
 class D1Target(_Endpoint):
     """The database that a store is moved to."""
 
     def begin(self, identity: str) -> bool:
-        found = self._scalar("select value from meta where name = ?1", MARK)
+        found = self._meta_text(MARK)
         if found is None:
             self._require_empty(identity)
         if found != identity:
@@ -131,11 +125,7 @@ class D1Target(_Endpoint):
         self._write(self._delete_statements())
 
     def last(self, table: Table) -> Row | None:
-        down = ", ".join(f"{column} desc" for column in table.key)
-        sql = (
-            f"select {', '.join(map(select_expression, table.key))} from {table.name} order by {down} limit 1"
-        )
-        rows = self._database.ask([BoundStatement(sql)]).rows[0]
+        rows = self._database.rows(table.last_key_query(select_expression))
         return decode_row(table.key, rows[0]) if rows else None
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
@@ -162,10 +152,6 @@ class D1Target(_Endpoint):
                 batch.append(BoundStatement(many, (as_rows(piece),)))
         self._write(batch)
 
-    def kept(self, table: Table, row: Row) -> Row:
-        """Return the row unchanged, since D1 stores all text as given."""
-        return row
-
     def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
         bind = self._database.prepared[statement].bind
         self._write([for_one_row(statement, bind(item)) for item in param_sets])
@@ -176,27 +162,9 @@ class D1Target(_Endpoint):
     def finish(self) -> None:
         self._write([bind_values("delete from meta where name = ?1", (MARK,))])
 
-    def _require_empty(self, identity: str) -> None:
-        """Raise `InvalidRequest` if the target has data. A store that was only initialized counts as
-        empty.
-        """
-        for table in tables():
-            if table.name not in SMALL_TABLES:
-                new = " where created_at is not null" if table.name == "buckets" else ""
-                if self._scalar(f"select 1 as one from {table.name}{new} limit 1"):
-                    is_same = identity == self._identity()
-                    raise InvalidRequest(
-                        "the database already contains a store: "
-                        + (
-                            "it is this store, so the move is complete"
-                            if is_same
-                            else "use an empty database"
-                        )
-                    )
-
     def _delete_statements(self) -> list[BoundStatement]:
         """Return statements that delete the copied data but keep the marker, in reverse foreign key order."""
-        named = [*DERIVED, *(table.name for table in reversed(tables()) if table.name not in SMALL_TABLES)]
+        named = [*DERIVED, *(table.name for table in reversed(large_tables()))]
         return [
             BoundStatement("pragma defer_foreign_keys = on"),
             *(BoundStatement(f"delete from {name}") for name in named),

@@ -21,7 +21,7 @@ from tessera.storage.d1.backoff import CONFLICT_PAUSE_SECONDS_MAX
 from tessera.storage.d1.conflicts import Conflicts
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.reads import Reads
-from tessera.storage.d1.statements import BoundStatement, Part, as_rows, bind_values, for_one_row, pieces
+from tessera.storage.d1.statements import BoundStatement, Part, as_rows, bind_named, for_one_row, pieces
 from tessera.storage.d1.transaction import D1Transaction, OperationLog, Write
 from tessera.storage.d1.worker import NoResponse, Rejected, TooLarge, Unreachable
 from tessera.storage.hints import Read
@@ -236,7 +236,7 @@ class Writer:
 
     def _batch(self) -> Iterator[BoundStatement]:
         """Yield the commit marker, each operation's guards and writes, and then the counts and events."""
-        yield self._bind("leave_mark", writer=self._name, number=self._number)
+        yield bind_named("leave_mark", writer=self._name, number=self._number)
         yield guards.require(Part("changes() = 1", ()), guards.MARK)
         for decided in self._decided:
             if decided.writes or not self._reads.is_consistent:
@@ -245,14 +245,14 @@ class Writer:
                 yield from self._written(write)
         for queue, changes in sorted(self._pending.counts.items()):
             if any(changes):
-                yield self._bind("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
+                yield bind_named("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
         if events := self._pending.events:
             yield from self._many(Write("append_event", events))
         else:  # events already record the timestamp
-            yield self._bind("set_meta", name="last_instant", value=self._reads.now)
+            yield bind_named("set_meta", name="last_instant", value=self._reads.now)
         if self._number == 1:  # clean up the markers of short-lived processes
-            yield self._bind("add_old_marks")
-            yield self._bind("sweep_marks")
+            yield bind_named("add_old_marks")
+            yield bind_named("sweep_marks")
 
     def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
         """Yield the reads that must still return the same rows at commit."""
@@ -285,10 +285,6 @@ class Writer:
             least = len(rows) if write.changes_all else 1
             yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
-    def _bind(self, name: str, /, **params: object) -> BoundStatement:
-        statement = self._database.prepared[name]
-        return bind_values(statement.text, statement.bind(params))
-
     def _was_committed(self) -> bool:
         """Return True if the last batch was committed. If not, ensure that it never can be.
 
@@ -296,7 +292,7 @@ class Writer:
         """
         mark = dict(writer=self._name, number=self._number)
         try:
-            result = self._database.ask([self._bind("give_up", **mark), self._bind("was_given_up", **mark)])
+            result = self._database.ask([bind_named("give_up", **mark), bind_named("was_given_up", **mark)])
         except Unavailable as error:
             detail = f"could not confirm whether this write was committed: {error.detail}"
             raise Unavailable(detail, definite=False, inside=error.inside) from error

@@ -141,9 +141,7 @@ class Batching:
             self.missing.add_statement((statement.name, bound), statement.lock)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
-        """Record the tasks in `rows` that are not locked, or that changed after the transaction's
-        timestamp.
-        """
+        """Record the tasks in `rows` that are unlocked or newer than the transaction's timestamp."""
         if name in self.database.hints.skip_locked:
             self.locked.update(row.serial for row in rows)
         unlocked = [row.serial for row in rows if row.serial not in self.locked]

@@ -79,9 +79,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         return super().wait(_watched(gen, interval, self), interval, timeout)
 
     def finish_setup(self, dsn: Dsn, process: int) -> None:
-        """Finish setup: allow slow queries while the server is alive, and record whether it accepts
-        writes.
-        """
+        """Allow slow queries while the server is alive, and record whether the server accepts writes."""
         self.process = process
         self.on_silence = self.check_alive
         self._was_writable = not self._is_read_only()

@@ -105,9 +105,7 @@ class Disk:
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))
 
     def confirm(self, pipeline: Pipeline, seconds: float) -> None:
-        """Test that an empty commit is confirmed within `seconds`, or raise `Unavailable` to prevent
-        writes.
-        """
+        """Raise `Unavailable` unless a standby confirms an empty commit within `seconds`."""
         try:
             self.make_durable(pipeline, seconds)
         except UnknownOutcome:

@@ -10,14 +10,14 @@ from typing import Any
 import psycopg
 
 from tessera.core.runtime import Runtime
-from tessera.storage.jobs import Job, answer
+from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, StoreStarting, Verb
 from tessera.storage.postgres.connection import Dsn, Unreachable, may_be_starting, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.migrate import migrate
 from tessera.storage.postgres.readers import Readers
-from tessera.storage.postgres.workers import WorkerPools
+from tessera.storage.postgres.workers import WorkerPool
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
 
 
@@ -40,12 +40,12 @@ class _Backend:
 
     def __init__(self, database: Database, deliver: Deliver) -> None:
         self._database = database
-        self._pools = WorkerPools(database, deliver)
+        self._pools = {name: WorkerPool(database, name, deliver) for name in ("holding", "claiming", "other")}
         self._readers = Readers(database)
         self._listener: Listener | None = None
 
     def add(self, job: Job) -> None:
-        self._pools.add(job)
+        self._pools[self._database.hints.pools.get(name_of(job.verb), "other")].add(job)
 
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
         return partial(self._readers.read_until, self._readers.until(), query, *args)
@@ -56,7 +56,8 @@ class _Backend:
 
     def drain(self) -> None:
         self._database.closing.set()  # stop retrying if the database is unreachable
-        self._pools.close()
+        for pool in self._pools.values():
+            pool.close()
         if self._listener is not None:
             self._listener.close()
 

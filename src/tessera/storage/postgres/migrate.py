@@ -82,8 +82,7 @@ def version_of(connection: psycopg.Connection[Any]) -> int | None:
     """Return the schema version, or None if the database contains no store."""
     if not {"meta", "count_slots", "migrations"} <= _tables(connection):
         return None
-    version: int = _scalar(connection, "select max(version) from migrations")
-    return version
+    return _scalar(connection, "select max(version) from migrations")
 
 
 def is_part(connection: psycopg.Connection[Any]) -> bool:

@@ -36,7 +36,7 @@ _PAUSE_SECONDS = 0.1
 class PostgresSnapshot(ReadOnly):
     """A read-only view of the store: one snapshot and one timestamp."""
 
-    __slots__ = ("_pipeline", "_prepared", "now", "opening", "overdue_processed", "wal_position", "writable")
+    __slots__ = ("_pipeline", "_prepared", "now", "opening", "wal_position", "writable")
 
     def __init__(self, database: Database, pipeline: Pipeline) -> None:
         self._prepared = database.prepared
@@ -48,7 +48,6 @@ class PostgresSnapshot(ReadOnly):
         self.opening = opening = queued.only()
         self.writable = not (database.disk.is_waiting or opening.unseen)
         self.now = database.clock.instant(opening.now, opening.last)
-        self.overdue_processed = 0
 
     def one(self, name: str, /, **params: object) -> Any:
         rows = self.all(name, **params)

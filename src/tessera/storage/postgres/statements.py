@@ -54,9 +54,8 @@ class Pipeline:
         self._transformer = Transformer.from_context(connection)
         self._prepared: set[str] = set()
         self._commands: deque[Callable[[], None]] = deque()
-        self._expected: list[
-            PendingResult | str
-        ] = []  # pending results, and names of statements being prepared
+        # Pending results, and the names of statements that are being prepared.
+        self._expected: list[PendingResult | str] = []
         self._sent = 0  # how many of these have been sent
 
     def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:

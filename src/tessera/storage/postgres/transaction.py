@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tessera.storage.pending import Pending, PendingTransaction
+from tessera.storage.pending import Pending, RemoteTransaction
 from tessera.storage.postgres.batching import Batching
 
 
-class PostgresTransaction(PendingTransaction):
+class PostgresTransaction(RemoteTransaction):
     """One operation's view of a PostgreSQL transaction.
 
     Reads return immediately. Writes are sent with the next round trip and checked before the commit. A run
@@ -81,13 +81,3 @@ class PostgresTransaction(PendingTransaction):
     def after_commit(self, callback: Callable[[], None]) -> None:
         self._writer.missing.abort_if_any()
         super().after_commit(callback)
-
-    def alarm(self, queue: int, at: int) -> None:
-        """Do nothing. Due times are not cached, because other nodes can change them."""
-
-    def quiet(self, queue: int) -> bool:
-        """Return True only if the queue's overdue work was skipped, since due times are not cached."""
-        return queue in self.passed_over
-
-    def nothing_due_before(self, queue: int, at: int) -> None:
-        """Do nothing, since due times are not cached."""

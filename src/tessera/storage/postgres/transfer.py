@@ -6,13 +6,12 @@ The target carries a marker until the copy is complete, and nodes do not open a 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Any, Final
 
 import psycopg
 
-from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
 from tessera.storage import catalogue
 from tessera.storage.port import Verb
@@ -20,7 +19,17 @@ from tessera.storage.postgres.connection import ENGINE, Dsn, Prepared, connect, 
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, MOVING, migrate
 from tessera.storage.postgres.readers import Readers
-from tessera.storage.transfer_tables import DERIVED, MARK, SMALL_TABLES, Row, Table, after, tables
+from tessera.storage.transfer_tables import (
+    DERIVED,
+    MARK,
+    SMALL_TABLES,
+    BaseEndpoint,
+    Row,
+    Table,
+    after,
+    large_tables,
+    tables,
+)
 
 _APPLICATION_NAME: Final = "tessera migrate-store"
 _SESSION: Final = {
@@ -64,8 +73,10 @@ def _in_use() -> Unavailable:
     return Unavailable("the database is in use: stop every node that serves it first", definite=True)
 
 
-class _Endpoint:
+class _Endpoint(BaseEndpoint):
     """A connection to a database that no node is using."""
+
+    _META_TEXT = "words"
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._runtime = runtime
@@ -102,18 +113,9 @@ class _Endpoint:
     def close(self) -> None:
         self.connection.close()
 
-    def _identity(self) -> str:
-        """Return a string that identifies the store and its current state."""
-        return json_text(
-            [
-                self._scalar("select words from meta where name = 'store_id'"),
-                self._scalar("select max(seq) from events"),
-                self._scalar("select value from meta where name = 'last_instant'"),
-            ]
-        )
-
     def _scalar(self, sql: str, *args: object) -> Any:
-        row = self.connection.execute(sql.encode(), args).fetchone()
+        with translate_errors():
+            row = self.connection.execute(sql.encode(), args).fetchone()
         return None if row is None else row[0]
 
 
@@ -124,7 +126,7 @@ class PostgresSource(_Endpoint):
         super().__init__(url, runtime)
         try:
             with translate_errors():
-                if self._scalar("select words from meta where name = %s", MARK) is not None:
+                if self._meta_text(MARK) is not None:
                     raise Unavailable(
                         "the store is incomplete: a move to this database was interrupted", definite=True
                     )
@@ -142,18 +144,13 @@ class PostgresSource(_Endpoint):
         for row in super().rows(table, start):
             yield tuple(map(_decoded, row)) if table.name == "results" else row
 
-    def count(self, table: Table) -> int:
-        with translate_errors():
-            found: int = self._scalar(f"select count(*) from {table.name}")
-        return found
-
 
 class PostgresTarget(_Endpoint):
     """The database that a store is moved to."""
 
     def begin(self, identity: str) -> bool:
         with translate_errors():
-            found = self._scalar("select words from meta where name = %s", MARK)
+            found = self._meta_text(MARK)
             if found is None:
                 self._require_empty(identity)
             if found != identity:
@@ -166,35 +163,14 @@ class PostgresTarget(_Endpoint):
                     )
         return bool(found == identity)
 
-    def _require_empty(self, identity: str) -> None:
-        """Raise `InvalidRequest` if the target has data. A store that was only initialized counts as
-        empty.
-        """
-        for table in tables():
-            if table.name not in SMALL_TABLES:
-                new = " where created_at is not null" if table.name == "buckets" else ""
-                if self._scalar(f"select exists (select from {table.name}{new})"):
-                    raise InvalidRequest(
-                        "the database already contains a store: "
-                        + (
-                            "it is this store, so the move is complete"
-                            if identity == self._identity()
-                            else "use an empty database"
-                        )
-                    )
-
     def clear(self) -> None:
-        names = ", ".join(
-            [*(_storage_table(table) for table in tables() if table.name not in SMALL_TABLES), *DERIVED]
-        )
+        names = ", ".join([*map(_storage_table, large_tables()), *DERIVED])
         with translate_errors():
             self.connection.execute(f"truncate {names}".encode())
 
     def last(self, table: Table) -> Row | None:
-        down = ", ".join(f"{column} desc" for column in table.key)
-        sql = f"select {', '.join(table.key)} from {table.name} order by {down} limit 1"
         with translate_errors():
-            return self.connection.execute(sql.encode()).fetchone()
+            return self.connection.execute(table.last_key_query().encode()).fetchone()
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
         columns = list(table.columns)
@@ -236,18 +212,11 @@ class PostgresTarget(_Endpoint):
             )
 
     def look(self, query: Verb, *args: Any) -> Any:
-        database = Database(self._dsn, self._runtime)
-        readers = Readers(database)
-        try:
+        with closing(Database(self._dsn, self._runtime)) as database, closing(Readers(database)) as readers:
             return readers.read(query, *args)
-        finally:
-            readers.close()
-            database.close()
 
     def finish(self) -> None:
-        """Advance the sequences past the copied rows and the epoch, and mark the copy complete, in one
-        commit.
-        """
+        """Atomically advance the sequences past the copied rows and the epoch, and mark the copy complete."""
         with translate_errors():
             with self.connection.transaction():
                 for table, column in self.connection.execute(_NUMBERED.encode()).fetchall():

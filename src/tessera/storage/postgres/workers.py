@@ -39,23 +39,6 @@ _PAUSE_SECONDS = 0.1  # delay before reconnecting
 _FULL_SECONDS = 1  # delay before starting another thread after one could not connect
 
 
-class WorkerPools:
-    """The thread pools of one engine."""
-
-    def __init__(self, database: Database, deliver: Deliver) -> None:
-        self._routes = database.hints.pools
-        self._pools = {name: WorkerPool(database, name, deliver) for name in ("holding", "claiming", "other")}
-
-    def add(self, job: Job) -> None:
-        """Queue a job in its operation's pool."""
-        self._pools[self._routes.get(name_of(job.verb), "other")].add(job)
-
-    def close(self) -> None:
-        """Finish the queued jobs, then close all connections."""
-        for pool in self._pools.values():
-            pool.close()
-
-
 class WorkerPool:
     """A job queue and the threads that serve it."""
 
@@ -186,9 +169,7 @@ class WorkerPool:
             return [self._queue.popleft() for _ in range(min(len(self._queue), POSTGRES_BATCH_MAX))]
 
     def _is_late(self) -> bool:
-        """Wait briefly as the standby thread. Return True if the queue is stalled or long enough to need
-        it.
-        """
+        """Wait briefly as the standby thread. Return True if the queue is stalled or long."""
         if self._has_standby:
             return False
         turn = self._turn
@@ -290,9 +271,8 @@ class Runner:
                 self._connect_error = failure if isinstance(failure, Unavailable) else None
                 job.outcome = self._connect_error or translate_error(_cause_of(failure))
                 losses += isinstance(failure, Lost)
-                first_loss = (
-                    isinstance(failure, Lost) and losses == 1
-                )  # always retried, even after the deadline
+                # The first lost connection is always retried, even after the deadline.
+                first_loss = isinstance(failure, Lost) and losses == 1
                 late = runtime.elapsed_us() >= job.until and not first_loss
                 if late or self._database.closing.wait(_PAUSE_SECONDS):
                     log.warning("operation %s failed: %s", name_of(job.verb), job.outcome)

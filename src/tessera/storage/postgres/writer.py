@@ -246,8 +246,7 @@ class Writer(Batching):
         self._clear()
 
     def _queue_name(self, queue: int) -> str:
-        name: str = self.one("queue_numbered", {"queue": queue}).name
-        return name
+        return self.one("queue_numbered", {"queue": queue}).name
 
     def _finish_writes(self) -> None:
         for queue, changes in sorted(self.pending.counts.items()):

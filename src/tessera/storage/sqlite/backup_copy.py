@@ -12,14 +12,14 @@ import apsw
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BACKUP_PAGES_PER_STEP
+from tessera.core.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.storage import catalogue, store_files
 from tessera.storage.sqlite import lock_holders
-from tessera.storage.sqlite.connection import connect_read_only, translate_error
+from tessera.storage.sqlite.connection import connect_read_only, force_closing, translate_error
 from tessera.storage.sqlite.lasting_locks import block_checkpoints, held
 from tessera.storage.sqlite.migrate import APPLICATION_ID
 
-Progress = Callable[[str, int, int], None]
 _FOREIGN = "this file is not a Tessera store: check the path"
 _IN_USE = "the store is in use: stop every process that has it open, then restore{}"
 
@@ -37,13 +37,12 @@ def refusals() -> Iterator[None]:
         raise mapped from error
 
 
-def copy(source: str, target: str, on_progress: Progress) -> None:
+def copy(source: str, target: str, on_progress: ProgressCallback) -> None:
     """Copy a consistent snapshot of a live store into an existing empty file.
 
     The result is a single file without sidecars. The caller must sync it.
     """
-    ours, copied = connect_read_only(source), apsw.Connection(target)
-    try:
+    with connect_read_only(source) as ours, force_closing(apsw.Connection(target)) as copied:
         copied.execute("pragma synchronous = off")
         with block_checkpoints(held(source)), ours:  # one read transaction for all steps
             if not _is_store(ours):
@@ -52,15 +51,9 @@ def copy(source: str, target: str, on_progress: Progress) -> None:
                 while not backup.done:
                     backup.step(BACKUP_PAGES_PER_STEP)
                     on_progress("copy", backup.page_count - backup.remaining, backup.page_count)
-    finally:
-        ours.close(True)
-        copied.close(True)
-    finished = apsw.Connection(target)
-    try:
+    with force_closing(apsw.Connection(target)) as finished:
         finished.execute("pragma synchronous = off")  # the caller syncs the whole file before renaming it
         finished.execute("pragma journal_mode = delete").fetchall()  # in WAL mode, even readers would write
-    finally:
-        finished.close(True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,9 +76,7 @@ class Target:
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Move the synced file to the store's path."""
         store_files.require_absent(self.path)
-        for suffix in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
-            with suppress(FileNotFoundError):
-                os.unlink(self.path + suffix)
+        store_files.remove_sidecars(self.path)  # SQLite would apply leftover sidecars to the new store
         reach("restore.placing")
         store_files.move_into_place(new_file, self.path, replace=False)
 
@@ -101,22 +92,17 @@ class LockedTarget(Target):
 
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Replace the store's contents atomically, in one transaction."""
-        fresh = connect_read_only(new_file)
-        try:
+        with connect_read_only(new_file) as fresh:
             self._connection.execute("pragma synchronous = full")
             with self._connection.backup("main", fresh, "main") as backup:
                 reach("restore.placing")
                 backup.step(-1)
-        finally:
-            fresh.close(True)
         reach("restore.placed")
         self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0)
 
 
 class DamagedTarget(Target):
-    """A restore destination that SQLite cannot read. The file and its sidecars are kept under another
-    name.
-    """
+    """A restore destination that SQLite cannot read. Its files are renamed and kept."""
 
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Move the damaged file aside, then move the new file into its place."""

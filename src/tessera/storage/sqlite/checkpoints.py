@@ -167,9 +167,7 @@ class Checkpointer:
             )
 
     def _restart_wal(self, mode: int, wait_ms: int) -> None:
-        """Restart the WAL. Back off exponentially if a reader prevents it, since each attempt blocks
-        writers.
-        """
+        """Restart the WAL. Each attempt blocks writers, so back off exponentially if a reader prevents it."""
         self._catch_up()
         self._connection.set_busy_timeout(wait_ms)
         try:

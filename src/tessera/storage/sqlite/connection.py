@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 
 import apsw
 
@@ -61,17 +63,26 @@ def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
     return connection
 
 
-def connect_read_only(path: str) -> apsw.Connection:
+def connect_read_only(path: str) -> AbstractContextManager[apsw.Connection]:
     """Open a connection that changes neither the file, its journal mode nor existing sidecar files."""
     logged = os.path.exists(f"{path}-wal")
-    # read-only could not remove sidecars
+    # Open it for writing, because a read-only connection could not remove the sidecar files that it creates.
     connection = apsw.Connection(path, flags=apsw.SQLITE_OPEN_READWRITE)
     connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, int(logged))
     connection.set_busy_timeout(int(BUSY_SECONDS_MAX * 1_000))
     for pragma in ("cache_size = -65536", "temp_store = memory", "query_only = 1"):
         connection.execute(f"pragma {pragma}")
-    return connection
+    return force_closing(connection)
+
+
+@contextmanager
+def force_closing(connection: apsw.Connection) -> Iterator[apsw.Connection]:
+    """Close a connection when the block ends, ignoring any error from closing it."""
+    try:
+        yield connection
+    finally:
+        connection.close(True)
 
 
 def _use_wal(connection: apsw.Connection) -> None:

@@ -69,8 +69,7 @@ class GroupCommit:
         return self._leader is waiter
 
     def take(self, leader: Waiter, seconds: float) -> list[Waiter]:
-        """Assign the waiting entries, up to the first exclusive one, to the leader, which must wake them
-        later.
+        """Give the leader the waiting entries before the first exclusive one. It must wake them later.
 
         First waits for as many threads as the last batch had, until `seconds` pass without a new arrival.
         """

@@ -297,9 +297,7 @@ def name_lock_offset(path: str) -> int:
 
 
 def opened(path: str) -> int:
-    """Open a file descriptor. Fall back to read-only, so that queries work on a store that is not
-    writable.
-    """
+    """Open a file for writing, or read-only if that fails, so that an unwritable store can be queried."""
     with translate_os_errors():
         try:
             return os.open(path, os.O_RDWR)

@@ -75,9 +75,7 @@ class Prepared:
         return changed
 
     def text_for(self, *params: str) -> str:
-        """Return the SQL for positional binding, after checking that its parameters are `params`, in
-        order.
-        """
+        """Return the SQL for positional binding. Its parameters must be `params`, in that order."""
         assert self.params == params, f"{self.name} takes {self.params}"
         return self.text
 

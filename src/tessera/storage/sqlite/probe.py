@@ -89,16 +89,13 @@ def _inspect(path: str, timeout_ms: int | None) -> dict[str, object]:
     """Return the findings that require opening the file with SQLite."""
     found: dict[str, object] = {}
     try:
-        connection = connect_read_only(path)
-        try:
+        with connect_read_only(path) as connection:
             objects = connection.execute("pragma schema_version").get
             found["is_store"] = connection.execute("pragma application_id").get == APPLICATION_ID
             if objects and found["is_store"]:
                 found["schema"] = connection.execute(catalogue.stores()["schema_of_store"].text).get
                 lines = [row[0] for row in connection.execute(f"pragma quick_check({_DAMAGE_MAX})")]
                 found["damage"] = [line for line in lines if line != "ok"]
-        finally:
-            connection.close(True)
         if found["is_store"] and timeout_ms is not None:
             found["locked"] = _locked(path, timeout_ms)
     except apsw.Error as error:
@@ -108,16 +105,14 @@ def _inspect(path: str, timeout_ms: int | None) -> dict[str, object]:
 
 
 def _locked(path: str, timeout_ms: int) -> bool:
-    connection = connect_read_only(path)
-    try:
+    with connect_read_only(path) as connection:
         connection.execute("pragma query_only = 0")
         connection.set_busy_timeout(timeout_ms)
-        connection.execute("begin immediate")
+        try:
+            connection.execute("begin immediate")
+        except apsw.BusyError:
+            return True
         connection.execute("rollback")
-    except apsw.BusyError:
-        return True
-    finally:
-        connection.close(True)
     return False
 
 

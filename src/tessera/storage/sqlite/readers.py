@@ -30,12 +30,11 @@ log = logger("tessera.storage")
 class SqliteSnapshot(ReadOnly):
     """A read-only view of the store: one snapshot and one timestamp."""
 
-    __slots__ = ("_prepared", "now", "overdue_processed", "writable")
+    __slots__ = ("_prepared", "now", "writable")
 
     def __init__(self, prepared: dict[str, Prepared], now: int, *, writable: bool = True) -> None:
         self._prepared = prepared
         self.now = now
-        self.overdue_processed = 0
         self.writable = writable
 
     def one(self, name: str, /, **params: object) -> Any:
@@ -125,18 +124,19 @@ class Reader:
 def query_file(path: str, runtime: Runtime, query: Verb, *args: Any) -> Any:
     """Run a query on a store file that no engine has open, without changing the file."""
     try:
-        connection = connect_read_only(path)
-        try:
-            cursor = connection.cursor()
-            prepared = prepare(connection, cursor, remember=False)
-            cursor.execute("begin")
-            clock = Clock(runtime)
-            clock.outlive(prepared["last_instant"].one({}).value or 0)
-            return query(SqliteSnapshot(prepared, clock.instant()), runtime, *args)
-        finally:
-            connection.close(True)
+        with connect_read_only(path) as connection:
+            connection.execute("begin")
+            return query(snapshot_of(connection, runtime), runtime, *args)
     except apsw.Error as error:
         raise translate_error(error) from error
+
+
+def snapshot_of(connection: apsw.Connection, runtime: Runtime) -> SqliteSnapshot:
+    """Return a view of a store that no engine has open. The caller must have begun a transaction."""
+    prepared = prepare(connection, connection.cursor(), remember=False)
+    clock = Clock(runtime)
+    clock.outlive(prepared["last_instant"].one({}).value or 0)
+    return SqliteSnapshot(prepared, clock.instant())
 
 
 class Readers:

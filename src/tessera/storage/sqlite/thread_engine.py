@@ -129,8 +129,9 @@ class DirectEngine:
             raise Unavailable(self._closed_reason, definite=True)
 
     def _check_files(self) -> None:
-        """Raise `Unavailable` if the store's files were removed or replaced. Rate-limited, as it takes 5
-        µs.
+        """Raise `Unavailable` if the store's files were removed or replaced.
+
+        The check takes 5 µs, so it runs at most once per `FILES_CHECK_SECONDS`.
         """
         now_us = self._elapsed_us()
         if now_us - self._checked_us >= FILES_CHECK_SECONDS * SECOND_US:

@@ -7,27 +7,24 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import apsw
 
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.runtime import Runtime
 from tessera.storage import catalogue, store_files
 from tessera.storage.port import Verb
 from tessera.storage.sqlite import lock_holders
-from tessera.storage.sqlite.clock import Clock
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrate
-from tessera.storage.sqlite.prepared_statements import prepare
-from tessera.storage.sqlite.readers import SqliteSnapshot
-from tessera.storage.transfer_tables import MARK, SMALL_TABLES, Row, Table, after
+from tessera.storage.sqlite.readers import snapshot_of
+from tessera.storage.transfer_tables import MARK, SMALL_TABLES, BaseEndpoint, Row, Table, after
 
 ENDING: Final = ".moving"  # the file name suffix until the copy is complete
 
 
-class _Endpoint:
+class _Endpoint(BaseEndpoint):
     """A SQLite file that is locked exclusively while it is open."""
 
     def __init__(self, path: str, flags: int, in_use: str) -> None:
@@ -42,10 +39,6 @@ class _Endpoint:
         except BaseException:
             self.connection.close(True)
             raise
-
-    def count(self, table: Table) -> int:
-        found: int = self.connection.execute(f"select count(*) from {table.name}").get
-        return found
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
         sql = f"select {', '.join(table.columns)} from {table.name} {after(table, start, lambda n: f'?{n}')}"
@@ -62,6 +55,9 @@ class _Endpoint:
     def close(self) -> None:
         self.connection.close(True)
 
+    def _scalar(self, sql: str) -> Any:
+        return self.connection.execute(sql).get
+
 
 class SqliteSource(_Endpoint):
     """The SQLite file that a store is moved from. An older schema is upgraded first."""
@@ -71,18 +67,13 @@ class SqliteSource(_Endpoint):
         in_use = "the store is in use: stop every process that has it open, then move it{}"
         super().__init__(path, apsw.SQLITE_OPEN_READWRITE, in_use)
         try:
-            if self.connection.execute("pragma application_id").get != APPLICATION_ID:
+            if self._scalar("pragma application_id") != APPLICATION_ID:
                 raise Unavailable("this file is not a Tessera store: check the path", definite=True)
             migrate(self.connection, runtime)
             self.identity = self._identity()
         except BaseException:
             self.close()
             raise
-
-    def _identity(self) -> str:
-        kept = dict(self.connection.execute("select name, value from meta"))
-        last = self.connection.execute("select max(seq) from events").get
-        return json_text([kept["store_id"], last, kept.get("last_instant")])
 
 
 class SqliteTarget(_Endpoint):
@@ -107,19 +98,18 @@ class SqliteTarget(_Endpoint):
 
     def begin(self, identity: str) -> bool:
         migrate(self.connection, self._runtime)
-        found = self.connection.execute("select value from meta where name = ?", (MARK,)).get
+        found = self._meta_text(MARK)
         if found != identity:
             self._restart(identity)
         return bool(found == identity)
 
     def clear(self) -> None:
-        self._restart(self.connection.execute("select value from meta where name = ?", (MARK,)).get)
+        self._restart(self._meta_text(MARK))
 
     def _restart(self, identity: str) -> None:
         self.close()
-        for suffix in ("", *store_files.SIDECARS):
-            with suppress(FileNotFoundError):
-                os.unlink(self._temp_path + suffix)
+        Path(self._temp_path).unlink(missing_ok=True)
+        store_files.remove_sidecars(self._temp_path)
         self._open()
         migrate(self.connection, self._runtime)
         with self.connection:
@@ -127,14 +117,7 @@ class SqliteTarget(_Endpoint):
             self.connection.execute("insert into meta values (?, ?)", (MARK, identity))
 
     def last(self, table: Table) -> Row | None:
-        down = ", ".join(f"{column} desc" for column in table.key)
-        sql = f"select {', '.join(table.key)} from {table.name} order by {down} limit 1"
-        found: Row | None = self.connection.execute(sql).fetchone()
-        return found
-
-    def kept(self, table: Table, row: Row) -> Row:
-        """Return the row unchanged, since SQLite stores all text as given."""
-        return row
+        return self.connection.execute(table.last_key_query()).fetchone()
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
         placeholders = ", ".join("?" * len(table.columns))
@@ -158,11 +141,8 @@ class SqliteTarget(_Endpoint):
             self.connection.executemany(parsed.text, [parsed.bind(params) for params in param_sets])
 
     def look(self, query: Verb, *args: Any) -> Any:
-        prepared = prepare(self.connection, self.connection.cursor(), remember=False)
-        clock = Clock(self._runtime)
-        clock.outlive(prepared["last_instant"].one({}).value or 0)
         with self.connection:
-            return query(SqliteSnapshot(prepared, clock.instant()), self._runtime, *args)
+            return query(snapshot_of(self.connection, self._runtime), self._runtime, *args)
 
     def finish(self) -> None:
         self.connection.execute("delete from meta where name = ?", (MARK,))
@@ -171,9 +151,6 @@ class SqliteTarget(_Endpoint):
         self.close()
         store_files.sync(self._temp_path)
         self._runtime.reach("move.placing")
-        for suffix in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
-            with suppress(FileNotFoundError):
-                os.unlink(self._path + suffix)
+        store_files.remove_sidecars(self._path)  # SQLite would apply leftover sidecars to the new store
         store_files.move_into_place(self._temp_path, self._path, replace=False)
-        with suppress(FileNotFoundError):
-            os.unlink(self._temp_path)
+        Path(self._temp_path).unlink(missing_ok=True)

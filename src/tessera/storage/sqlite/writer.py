@@ -249,8 +249,7 @@ class Writer:
         release_locks(self.locks, self.connection)
 
     def _queue_name(self, queue: int) -> str:
-        name: str = self.prepared["queue_numbered"].one({"queue": queue}).name
-        return name
+        return self.prepared["queue_numbered"].one({"queue": queue}).name
 
     def _flush(self) -> bool:
         """Write the buffered counts and events. Return True if the transaction changed anything."""
