@@ -1,4 +1,4 @@
-"""Permission checks for API keys. None of them touches the database.
+"""The caller of an operation, and the checks of its permissions. No check reads the database.
 
 A check raises `Forbidden` for a queue or kind outside the key's grant, and when a key tries to resume a task
 that it parked. It raises `ScopeDenied` for a missing effect class, a missing admin scope, or another key's
@@ -15,11 +15,13 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from tessera.access.models import ApprovalBody
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
 from tessera.core.names import ADMIN_EFFECTS, ALL, EFFECT_CLASSES, EFFECT_RANK, SCOPES
 
 if TYPE_CHECKING:
     from tessera.queue.models import Claim
+    from tessera.storage.port import Transaction
 
 
 class Caller(Struct, frozen=True):
@@ -39,6 +41,10 @@ class Caller(Struct, frozen=True):
     def admin(self) -> bool:
         """True if the caller has the admin scope."""
         return "admin" in self.scopes
+
+    def record(self, tx: Transaction, event: str, queue: int | None = None, /, **data: object) -> None:
+        """Append an event that is attributed to this caller's API key and concerns no particular task."""
+        tx.event(event, queue, key_id=self.key_id, data=json_text(data) if data else None)
 
 
 OWNER = Caller(scopes=frozenset(SCOPES))

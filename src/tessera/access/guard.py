@@ -20,14 +20,14 @@ class Guarded:
         verb: The wrapped operation.
         provisional: Nothing relies on the operation's writes until a later operation commits, so the engine
             need not wait for them to reach the disk.
-        low_priority: The operation has low priority, and others run before it.
+        low_priority: Other queued operations run before this one.
         urgent: The operation is time-critical and runs before others.
     """
 
     def __init__(
         self,
         verb: Verb,
-        many: Verb | None,
+        many: Verb | None = None,
         *,
         provisional: bool = False,
         low_priority: bool = False,

@@ -8,7 +8,6 @@ from tessera.access import grants, key_lookup
 from tessera.access.grants import Caller
 from tessera.access.models import Approval, ApprovalBody, IssuedKey, IssueKeyBody, KeyGrant, KeyRef, Keys
 from tessera.access.rows import ApprovalRow, KeyRow
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unauthorized
 from tessera.core.limits import APPROVAL_SECONDS, DAY_SECONDS, SECOND_US
 from tessera.core.models import ListNames
@@ -51,7 +50,7 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
         now=tx.now,
         expires_at=key.expires_at,
     )
-    tx.event("key_issued", key_id=caller.key_id, data=json_text({"key_id": key.key_id}))
+    caller.record(tx, "key_issued", key_id=key.key_id)
     runtime.reach("issue_key.written")
     return IssuedKey(key=secret, grant=key_lookup.to_model(key))
 
@@ -89,7 +88,7 @@ def revoke_key(tx: Transaction, runtime: Runtime, caller: Caller, request: KeyRe
         return key_lookup.to_model(key)
 
     tx.write("revoke_key", key_id=key.key_id, now=tx.now)
-    tx.event("key_revoked", key_id=caller.key_id, data=json_text({"key_id": key.key_id}))
+    caller.record(tx, "key_revoked", key_id=key.key_id)
     runtime.reach("revoke_key.written")
     return key_lookup.to_model(msgspec.structs.replace(key, revoked_at=tx.now))
 

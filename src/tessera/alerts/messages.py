@@ -115,7 +115,7 @@ def title_of(details: Details) -> str:
 
 def text_of(details: Details, now: int) -> str:
     """Return an alert's body text, which describes the problem and what to do about it."""
-    # redact last: a color code may split a key
+    # Redact secrets after removing color codes, which could otherwise split an API key.
     return without_secrets(reveal_controls(_raw_text(details, now)))
 
 

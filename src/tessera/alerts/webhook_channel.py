@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hmac
+from dataclasses import KW_ONLY, dataclass
 from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
 from typing import Final
@@ -21,6 +22,7 @@ TIMEOUT_SECONDS: Final = 20.0  # Standard Webhooks recommends 15 to 30
 RETRY_AFTER_SECONDS_MAX: Final = 86_400
 
 
+@dataclass(eq=False)
 class NotDelivered(Exception):
     """A failed delivery. The message never contains the URL.
 
@@ -32,22 +34,13 @@ class NotDelivered(Exception):
         retry_after_seconds: The delay that the receiver requested.
     """
 
-    def __init__(
-        self,
-        reason: str,
-        *,
-        is_unknown: bool = False,
-        was_reached: bool = True,
-        is_local: bool = False,
-        is_gone: bool = False,
-        retry_after_seconds: int = 0,
-    ) -> None:
-        super().__init__(reason)
-        self.is_unknown = is_unknown
-        self.was_reached = was_reached
-        self.is_local = is_local
-        self.is_gone = is_gone
-        self.retry_after_seconds = retry_after_seconds
+    reason: str
+    _: KW_ONLY
+    is_unknown: bool = False
+    was_reached: bool = True
+    is_local: bool = False
+    is_gone: bool = False
+    retry_after_seconds: int = 0
 
 
 class WebhookTransport:

@@ -48,9 +48,8 @@ _encode = msgspec.json.Encoder(order="deterministic", enc_hook=_reject_unsupport
 _encode_as_ordered = msgspec.json.Encoder().encode
 _decode_as_python = msgspec.json.Decoder().decode
 
-_STRUCTURAL_BYTES = (
-    b',:[]{}"'  # canonicalization never removes these bytes, except along with a duplicate key
-)
+# Canonicalization never removes these bytes, except along with a duplicate key.
+_STRUCTURAL_BYTES = b',:[]{}"'
 _DIGITS_AS_ZERO = bytes(0x30 if 0x30 <= byte <= 0x39 else 0x20 for byte in range(256))
 _SIXTEEN_DIGITS = b"0" * 16
 _UNPRINTABLE = 10**4300  # Python does not convert integers with more digits to text

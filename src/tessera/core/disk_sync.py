@@ -8,11 +8,8 @@ import os
 from typing import Final
 
 _FULLFSYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)  # macOS only
-_UNSUPPORTED: Final = (
-    errno.ENOTSUP,
-    errno.EINVAL,
-    errno.ENOTTY,
-)  # the file system does not support F_FULLFSYNC
+# The errors of a file system that does not support F_FULLFSYNC.
+_UNSUPPORTED: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
 
 
 def flush_drive(file: int) -> None:
@@ -33,9 +30,7 @@ def fsync(file: int) -> None:
 
 
 def fdatasync(file: int) -> None:
-    """Flush a file's data and size to disk, but not necessarily its timestamps. On macOS, flush
-    everything.
-    """
+    """Flush a file's data and size to disk. Its timestamps are flushed only on macOS."""
     if hasattr(os, "fdatasync"):
         os.fdatasync(file)
     else:

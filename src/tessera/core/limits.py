@@ -122,9 +122,7 @@ CHECKPOINT_SECONDS: Final = 0.25
 RESTART_PAGES: Final = 4_000  # restart the write-ahead log at this size, briefly blocking writers
 LAG_PAGES_MAX: Final = 1_000  # do not restart or truncate the log if readers hold back more pages than this
 WAL_BYTES_LARGE: Final = 64 << 20  # truncate the log file at this size, blocking writers for longer
-FILES_CHECK_SECONDS: Final = (
-    1  # how often the library checks that the store's files were not moved or deleted
-)
+FILES_CHECK_SECONDS: Final = 1  # how often the library checks that the store's files are still in place
 DISK_CHECK_SECONDS: Final = 0.001  # minimum interval between checks that the disk accepts writes
 BUSY_SECONDS_MAX: Final = 5  # how long a writer waits for another process's transaction
 START_SECONDS_MAX: Final = 60  # how long a starting service waits for its database to come up

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct, structs
 
 from tessera.core import limits, names
-from tessera.core.canonical_json import call_on_fresh_stack
+from tessera.core.canonical_json import call_on_fresh_stack, canonical
 from tessera.core.errors import InvalidRequest
 
 Name = Annotated[str, Meta(pattern=names.NAME_PATTERN)]
@@ -107,6 +107,16 @@ def convert(fields: dict[str, str], model: type[AnyModel]) -> AnyModel:
         from tessera.core.decoding_errors import expected
 
         raise InvalidRequest(_format_error(*expected(error, model, of_text=True))) from error
+
+
+def optional_document(document: Raw, where: str, bytes_max: int) -> str | None:
+    """Return a document as canonical JSON, or None if it is null."""
+    return None if bytes(document) == bytes(NULL) else canonical(document, where, bytes_max)
+
+
+def raw(text: str | None) -> Raw:
+    """Wrap stored JSON text as a document. None becomes JSON null."""
+    return NULL if text is None else Raw(text.encode())
 
 
 def _sanitize(value: Any) -> Any:

@@ -11,13 +11,12 @@ from datetime import datetime, timedelta
 from typing import Final
 
 _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "w": 604_800.0}
-_LONG: Final = (
-    ("milliseconds", "ms"), ("seconds", "s"), ("minutes", "m"), ("hours", "h"), ("days", "d"), ("weeks", "w"),
-    ("millisecond", "ms"), ("second", "s"), ("minute", "m"), ("hour", "h"), ("day", "d"), ("week", "w"),
-    ("secs", "s"), ("sec", "s"), ("mins", "m"), ("min", "m"), ("hrs", "h"), ("hr", "h"), ("wks", "w"),
-    ("wk", "w"), ("msecs", "ms"), ("msec", "ms"),
-)  # fmt: skip
-_WORDS: Final = dict(_LONG)
+_WORDS: Final = {
+    "milliseconds": "ms", "seconds": "s", "minutes": "m", "hours": "h", "days": "d", "weeks": "w",
+    "millisecond": "ms", "second": "s", "minute": "m", "hour": "h", "day": "d", "week": "w",
+    "secs": "s", "sec": "s", "mins": "m", "min": "m", "hrs": "h", "hr": "h", "wks": "w",
+    "wk": "w", "msecs": "ms", "msec": "ms",
+}  # fmt: skip
 _PART: Final = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([a-z]+)(?:(?:,?\s+and|,)(?=\s+\d))?", re.ASCII)
 _AGO: Final = re.compile(r"\sago\Z", re.IGNORECASE)
 _NUMBER: Final = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.ASCII | re.IGNORECASE)
@@ -51,8 +50,10 @@ def seconds(text: str) -> float:
 
 
 def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False) -> int:
-    """Parse an instant. A date without a time begins at midnight, a time without an offset is local, a
-    duration counts back from now, and a bare number is a Unix time in seconds or milliseconds.
+    """Parse a point in time into milliseconds since 1970.
+
+    A date without a time begins at midnight, a time without an offset is local, a duration counts back from
+    now, and a bare number is a Unix time in seconds or milliseconds.
 
     Raises ValueError for anything else, and for a number that was probably meant as a duration or a compact
     date. With `any_integer`, an integer before 1973 or after 9999 is still accepted as a Unix time.

@@ -30,10 +30,9 @@ class BlobRef(Model, frozen=True):
     sha256: Sha256
 
 
-class GetBlob(Model, frozen=True):
+class GetBlob(BlobRef, frozen=True):
     """A request to read a blob. `range` has the format of an HTTP `Range` header."""
 
-    sha256: Sha256
     range: str | None = None
 
 
@@ -108,12 +107,9 @@ class ObjectRef(Model, frozen=True):
     version: Version | None = None
 
 
-class GetObject(Model, frozen=True):
+class GetObject(ObjectRef, frozen=True):
     """A request to read a version of an object. `range` has the format of an HTTP `Range` header."""
 
-    bucket: Name
-    key: Key
-    version: Version | None = None
     range: str | None = None
 
 

@@ -7,12 +7,11 @@ bucket's totals.
 from __future__ import annotations
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import key_prefixes
-from tessera.core.canonical_json import json_text
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.models import ListNames
 from tessera.core.paging import page_of
@@ -63,7 +62,7 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
     else:
         tx.write("describe_bucket", bucket=bucket.bucket, description=request.description)
         bucket = replace(bucket, description=request.description)
-    tx.event("bucket_defined", key_id=caller.key_id, data=json_text({"bucket": request.name}))
+    caller.record(tx, "bucket_defined", bucket=request.name)
     runtime.reach("define_bucket.written")
     return bucket_model(bucket)
 
@@ -103,10 +102,9 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     stored_blobs.publish(tx, caller, publication, stands_alone=False)
     _add_version(tx, bucket.bucket, head, version)
     index.index_object(tx, bucket.name, version, beginning)
-    data = json_text(
-        {"bucket": bucket.name, "key": put.key, "version": version.version, "sha256": staged.sha256}
+    caller.record(
+        tx, "object_stored", bucket=bucket.name, key=put.key, version=version.version, sha256=staged.sha256
     )
-    tx.event("object_stored", key_id=caller.key_id, data=data)
     runtime.reach("publish_object.written")
     return object_model(bucket.name, version)
 
@@ -164,16 +162,7 @@ def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: O
 
 def _add_version(tx: Transaction, bucket: int, head: ObjectRow | None, version: ObjectRow) -> None:
     """Insert an object version, move the object's head to it, and update the bucket's totals."""
-    tx.write(
-        "add_object",
-        bucket=bucket,
-        key=version.key,
-        version=version.version,
-        sha256=version.sha256,
-        size=version.size,
-        content_type=version.content_type,
-        now=version.created_at,
-    )
+    tx.write("add_object", bucket=bucket, now=version.created_at, **asdict(version))
     if head is None:
         tx.write("add_object_head", bucket=bucket, key=version.key)
         tx.write("change_bucket", bucket=bucket, objects=1, bytes=version.size)

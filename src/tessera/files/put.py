@@ -22,12 +22,12 @@ from tessera.files.models import Blob, BlobRef, ObjectMeta, PutBlob, PutObject
 from tessera.files.stored_blobs import Staged
 from tessera.storage.operations import Operation, ReadStep, TakeBytes, VerbStep, Work
 
-_STAGE = Guarded(blobs.stage_chunk, None, provisional=True)
-_DISCARD = Guarded(blobs.discard_upload, None)
-_BLOB_STATUS = Guarded(blobs.blob_status, None)
-_PUBLISH_BLOB = Guarded(blobs.publish_blob, None)
-_CHECK_PUT = Guarded(objects.check_put, None)
-_PUBLISH_OBJECT = Guarded(objects.publish_object, None)
+_STAGE = Guarded(blobs.stage_chunk, provisional=True)
+_DISCARD = Guarded(blobs.discard_upload)
+_BLOB_STATUS = Guarded(blobs.blob_status)
+_PUBLISH_BLOB = Guarded(blobs.publish_blob)
+_CHECK_PUT = Guarded(objects.check_put)
+_PUBLISH_OBJECT = Guarded(objects.publish_object)
 _NOT_STORED = blobs.BlobStatus()
 
 
@@ -36,8 +36,7 @@ def put_blob(request: PutBlob, sha256: str | None = None) -> Operation[Blob]:
 
     Storing the same content again has no effect, except that it repairs a copy that was damaged on disk.
     """
-    blob: Blob = yield from _upload(_PUBLISH_BLOB, lambda staged: blobs.StagedBlob(request, staged), sha256)
-    return blob
+    return (yield from _upload(_PUBLISH_BLOB, lambda staged: blobs.StagedBlob(request, staged), sha256))
 
 
 def put_object(request: PutObject, sha256: str | None = None) -> Operation[ObjectMeta]:
@@ -46,10 +45,9 @@ def put_object(request: PutObject, sha256: str | None = None) -> Operation[Objec
     `expected_version` must be the object's current version. Omit it to create a new object.
     """
     yield ReadStep(_CHECK_PUT, request)
-    meta: ObjectMeta = yield from _upload(
-        _PUBLISH_OBJECT, lambda staged: objects.StagedVersion(request, staged), sha256
+    return (
+        yield from _upload(_PUBLISH_OBJECT, lambda staged: objects.StagedVersion(request, staged), sha256)
     )
-    return meta
 
 
 def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str | None) -> Operation[Any]:

@@ -13,7 +13,6 @@ import hashlib
 from msgspec import Struct
 
 from tessera.access.grants import Caller
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.limits import CHUNKS_PER_SWEEP_MAX
 from tessera.core.loggers import logger
@@ -122,8 +121,7 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
         )
         if staged.upload is not None:
             tx.write("end_upload", upload=staged.upload)
-        data = json_text({"sha256": staged.sha256, "size": staged.size})
-        tx.event("blob_stored", key_id=caller.key_id, data=data)
+        caller.record(tx, "blob_stored", sha256=staged.sha256, size=staged.size)
     elif staged.upload is not None and staged.damaged is not None and staged.damaged == blob.upload:
         tx.write("mend_blob", sha256=staged.sha256, upload=staged.upload, damaged=staged.damaged)
         tx.write("end_upload", upload=staged.upload)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import BinaryIO
 
@@ -27,7 +27,8 @@ def chunk_reader(body: bytes | BinaryIO) -> Callable[[], bytes | memoryview]:
     """Return a function that returns the body's next chunk, or empty bytes at the end."""
     if not isinstance(body, bytes):
         return partial(_read, body)
-    pieces = _pieces(body)
+    view = memoryview(body)
+    pieces = (view[start : start + CHUNK_BYTES_MAX] for start in range(0, len(body), CHUNK_BYTES_MAX))
     return lambda: next(pieces, b"")
 
 
@@ -37,9 +38,3 @@ def _read(file: BinaryIO) -> bytes:
     if not isinstance(piece, bytes):
         raise InvalidRequest("body: reading the file did not return bytes: open it in blocking binary mode")
     return piece
-
-
-def _pieces(body: bytes) -> Iterator[memoryview]:
-    view = memoryview(body)
-    for offset in range(0, len(body), CHUNK_BYTES_MAX):
-        yield view[offset : offset + CHUNK_BYTES_MAX]

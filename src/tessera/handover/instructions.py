@@ -5,7 +5,6 @@ from __future__ import annotations
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
-from tessera.core.canonical_json import json_text
 from tessera.core.limits import INSTRUCTIONS_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.handover.models import AskInstructions, QueueInstructions, SetInstructions
@@ -25,8 +24,7 @@ def set_instructions(
     """
     grants.require_admin(caller)
     text_sizes.check_text_size(request.text, "text", INSTRUCTIONS_BYTES_MAX)
-    queue = tasks.get_queue(tx, caller, request.queue)
-    grants.require_queue_access(caller, queue.name)
+    queue = tasks.accessible_queue(tx, caller, request.queue)
     kind = request.kind or ""
     rows: list[InstructionsRow] = tx.all("instructions_of", queue=queue.queue, kind=kind)
     before = next((row for row in rows if row.kind == kind), None)
@@ -37,8 +35,7 @@ def set_instructions(
 
     values = dict(queue=queue.queue, kind=kind, version=version, text=request.text, key_id=caller.key_id)
     tx.write("insert_instructions", now=tx.now, **values)
-    data = json_text({"kind": request.kind, "version": version})
-    tx.event("instructions_set", queue.queue, key_id=caller.key_id, data=data)
+    caller.record(tx, "instructions_set", queue.queue, kind=request.kind, version=version)
     runtime.reach("set_instructions.written")
     return handover.instructions(queue, InstructionsRow(kind, version, request.text, caller.key_id, tx.now))
 
@@ -47,6 +44,5 @@ def instructions(
     tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions
 ) -> QueueInstructions:
     """Get a queue's instructions: first the general ones, then those for individual kinds."""
-    queue = tasks.get_queue(tx, caller, request.queue)
-    grants.require_queue_access(caller, queue.name)
+    queue = tasks.accessible_queue(tx, caller, request.queue)
     return QueueInstructions(handover.all_instructions(tx, queue))

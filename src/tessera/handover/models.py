@@ -17,11 +17,10 @@ from tessera.core.models import (
     Model,
     Name,
     Reason,
-    State,
     Token,
     Worker,
 )
-from tessera.queue.models import Instructions, Note, Progress, Question
+from tessera.queue.models import Instructions, ListTasks, Note, Progress, Question
 
 NoteText = Annotated[str, Meta(min_length=1, max_length=limits.NOTE_BYTES_MAX)]
 
@@ -111,14 +110,8 @@ class QueueInstructions(Answer, frozen=True):
     instructions: list[Instructions]
 
 
-class ListOverview(Model, frozen=True):
+class ListOverview(ListTasks, frozen=True):
     """Filters for listing task summaries, oldest first. `after` is the last task id of the previous page."""
-
-    queue: Name | None = None
-    state: State | None = None
-    kind: Name | None = None
-    limit: Limit = limits.PAGE_DEFAULT
-    after: AfterId | None = None
 
 
 class TaskLine(Answer, frozen=True):

@@ -15,7 +15,6 @@ from tessera.core.timestamps import rfc3339
 from tessera.handover.models import AddNote, AskInstructions, ListNotes, Notes
 from tessera.queue import handover, tasks
 from tessera.queue.models import Note
-from tessera.queue.rows import NoteRow
 from tessera.storage.port import Transaction
 
 
@@ -37,8 +36,7 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
             worker = task.worker
     else:
         assert request.queue is not None
-        queue = tasks.get_queue(tx, caller, request.queue)
-        grants.require_queue_access(caller, queue.name)
+        queue = tasks.accessible_queue(tx, caller, request.queue)
     note_id = runtime.new_id("n_")
     runtime.reach("note.read")
 
@@ -52,8 +50,7 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
 
 def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions) -> list[Note]:
     """Return the latest notes on a queue itself, oldest first, for the web UI."""
-    queue = tasks.get_queue(tx, caller, request.queue)
-    grants.require_queue_access(caller, queue.name)
+    queue = tasks.accessible_queue(tx, caller, request.queue)
     rows = tx.all("newest_notes", serials="[]", queue=queue.queue, limit=NOTES_SHOWN_MAX)
     return [handover.note(row) for row in rows]
 
@@ -67,16 +64,13 @@ def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes)
         if found is None:
             raise NotFound("the note does not exist")
         last = found.value
-    rows: list[NoteRow]
-    if request.task_id is None:
-        paging = dict(after=last, limit=request.limit + 1)
-        if queues is None:
-            rows = tx.all("notes_page", **paging)
-        else:
-            rows = tx.all("notes_page_of", queues=queues, **paging)
+    paging = dict(after=last, limit=request.limit + 1)
+    if request.task_id is not None:
+        task = tasks.readable_task(tx, caller, request.task_id)
+        rows = tx.all("notes_of_task", serial=task.serial, **paging)
+    elif queues is not None:
+        rows = tx.all("notes_page_of", queues=queues, **paging)
     else:
-        task = tasks.get_task(tx, caller, request.task_id)
-        grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
-        rows = tx.all("notes_of_task", serial=task.serial, after=last, limit=request.limit + 1)
+        rows = tx.all("notes_page", **paging)
     page, after = page_of(rows, request.limit, "note_id")
     return Notes([handover.note(row) for row in page], after)

@@ -16,7 +16,7 @@ from tessera.handover.rows import OverviewRow
 from tessera.lineage.lineages import successors
 from tessera.queue import handover as task_handover
 from tessera.queue import queries, tasks
-from tessera.queue.models import Handover, ListTasks, Progress, TaskRef
+from tessera.queue.models import Handover, Progress, TaskRef
 from tessera.queue.rows import TaskRow
 from tessera.recall.plain_text import line
 from tessera.storage.port import Transaction
@@ -32,7 +32,7 @@ def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
     queue = tasks.queue_of(tx, task)
     grants.require_queue_access(caller, queue.name)
     found = task_handover.of_task(tx, queue, task, task_handover.all_instructions(tx, queue, task.kind))
-    return found if tasks.shows_brief(caller, task) else task_handover.without_title(found, task)
+    return found if tasks.shows_brief(caller, task) else replace(found, title=task.kind)
 
 
 def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOverview) -> Overview:
@@ -41,8 +41,7 @@ def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOve
     A summary has the task's title, state, worker and progress, the time it entered its state, and its last
     note, open question and last error.
     """
-    filters = ListTasks(request.queue, request.state, request.kind, request.limit, request.after)
-    rows = queries.page_of_tasks(tx, caller, filters)
+    rows = queries.page_of_tasks(tx, caller, request)
     page = rows[: request.limit]
     serials = json_text([task.serial for task in page])
     details: dict[int, OverviewRow] = {row.serial: row for row in tx.all("overview_of", serials=serials)}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec import Raw, structs
+from msgspec import structs
 
 from tessera.access import grants
 from tessera.access.grants import Caller
@@ -15,7 +15,7 @@ from tessera.core.limits import (
     QUESTIONS_WITH_LEASE_MAX,
     REASON_BYTES_MAX,
 )
-from tessera.core.models import NULL
+from tessera.core.models import NULL, optional_document, raw
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
@@ -34,9 +34,8 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
     Repeating an unanswered question under the same lease returns the original question.
     """
     text_sizes.check_text_size(request.question, "question", REASON_BYTES_MAX)
-    schema = None
-    if bytes(request.answer_schema) != bytes(NULL):
-        schema = canonical(request.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX)
+    schema = optional_document(request.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX)
+    if schema is not None:
         input_schema.validate_schema(schema, "answer_schema")
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     newest = tx.all(
@@ -52,7 +51,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
     question_id = runtime.new_id("q_")
     runtime.reach("ask.read")
 
-    values = stored_questions.question_values(task, caller, request.question, schema, park=None)
+    values = stored_questions.question_values(task, caller.key_id, request.question, schema, park=None)
     tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     data = json_text({"question_id": question_id})
     tx.event("asked", task.queue, task.task_id, task.worker, task.fencing_token, caller.key_id, data)
@@ -63,7 +62,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
         queue=queue.name,
         kind=task.kind,
         question=request.question,
-        answer_schema=NULL if schema is None else Raw(schema.encode()),
+        answer_schema=raw(schema),
         park=None,
         asked_by=task.worker,
         asked_key=caller.key_id,
@@ -108,7 +107,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     runtime.reach("answer.written")
     return structs.replace(
         question,
-        answer=Raw(document.encode()),
+        answer=raw(document),
         answered_by=author,
         answered_at=rfc3339(tx.now),
         timed_out=False,
@@ -132,8 +131,7 @@ def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQu
     last = _get_question(tx, caller, request.after)[0].question if request.after else 0
     paging = dict(after=last, limit=request.limit + 1)
     if request.task_id is not None:
-        task = tasks.get_task(tx, caller, request.task_id)
-        grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
+        task = tasks.readable_task(tx, caller, request.task_id)
         if request.open:
             of_task = dict(serial=task.serial, timed_out=TIMED_OUT)
             numbers = tx.all("open_question_numbers_page_of_task", **of_task, **paging)

@@ -10,9 +10,9 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.limits import reservations, resources, waiting
@@ -21,15 +21,7 @@ from tessera.limits.rows import LimitStateRow
 from tessera.limits.task_groups import Freed, Known
 from tessera.limits.usage import Rules
 from tessera.queue import tasks
-from tessera.queue.models import (
-    AskLimits,
-    DefineLimit,
-    InUse,
-    Limits,
-    PausedStarts,
-    PauseStarts,
-    QueueLimit,
-)
+from tessera.queue.models import AskLimits, DefineLimit, InUse, Limits, PausedStarts, PauseStarts, QueueLimit
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 
@@ -80,13 +72,15 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
         _relax(tx, queue.queue)
     tx.save_any("open_all_groups", [Known(queue.queue, "")])
     tx.ready(queue.queue)
-    data = {
-        "kind": request.kind,
-        "resource": request.resource,
-        "at_once": request.at_once,
-        "per_minute": request.per_minute,
-    }
-    tx.event("limit_defined", queue.queue, key_id=caller.key_id, data=json_text(data))
+    caller.record(
+        tx,
+        "limit_defined",
+        queue.queue,
+        kind=request.kind,
+        resource=request.resource,
+        at_once=request.at_once,
+        per_minute=request.per_minute,
+    )
     runtime.reach("define_limit.written")
     return limit
 
@@ -165,12 +159,14 @@ def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause])
     tx.save_all("pause_starts", pauses)
     for pause in pauses:
         tx.alarm(queue.queue, pause.paused_until)
-        data = {
-            "kind": pause.kind or None,
-            "resource": pause.resource or None,
-            "until": rfc3339(pause.paused_until),
-        }
-        tx.event("starts_paused", queue.queue, key_id=caller.key_id, data=json_text(data))
+        caller.record(
+            tx,
+            "starts_paused",
+            queue.queue,
+            kind=pause.kind or None,
+            resource=pause.resource or None,
+            until=rfc3339(pause.paused_until),
+        )
     if queue.limited == reservations.LOCKING:
         reservations.recheck(tx, queue.queue)
     if any(pause.paused_until <= tx.now for pause in pauses):
@@ -203,26 +199,20 @@ def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits
     queue = _queue(tx, caller, request.queue)
     rules = Rules(tx, queue.queue)
     rows: list[LimitStateRow] = [] if request.after else tx.all("states_of_queue", queue=queue.queue)
-    page: list[LimitStateRow] = tx.all(
+    resource_rows = tx.all(
         "states_page", queue=queue.queue, after=request.after or "", now=tx.now, limit=request.limit + 1
     )
-    more = len(page) > request.limit
-    page = page[: request.limit]
+    page, after = page_of(resource_rows, request.limit, "resource")
     return Limits(
         queue=queue.name,
         limits=[
             QueueLimit(queue.name, row.kind or None, row.resource or None, row.at_once, row.per_minute)
             for row in tx.all("limits_page", queue=queue.queue)
         ],
-        used=[_used(tx, rules, row) for row in rows + page],
-        held_back=held_back(tx, queue),
-        next=page[-1].resource if more else None,
+        used=[_used(tx, rules, row) for row in (*rows, *page)],
+        held_back=waiting.held_back(tx, queue),
+        next=after,
     )
-
-
-def held_back(tx: Transaction, queue: QueueRow) -> int:
-    """Count a queue's ready tasks that are blocked by a limit or a pause, up to a bound."""
-    return waiting.held_back(tx, queue)
 
 
 def _used(tx: Transaction, rules: Rules, row: LimitStateRow) -> InUse:
@@ -243,8 +233,7 @@ def _used(tx: Transaction, rules: Rules, row: LimitStateRow) -> InUse:
 
 
 def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
-    queue = tasks.get_queue(tx, caller, name)
-    grants.require_queue_access(caller, name)
+    queue = tasks.accessible_queue(tx, caller, name)
     if queue.workspace_id is not None:
         raise Forbidden("limits do not apply to workspace queues, whose tasks are assigned by claim-next")
     return queue

@@ -34,7 +34,7 @@ CLAIM_MARGIN_US: Final = 10 * SECOND_US
 
 
 class Requesting(Protocol):
-    """The fields of a task that identify its lock requests."""
+    """The fields of a task that identify its resources and lock requests."""
 
     @property
     def task_id(self) -> str: ...

@@ -365,10 +365,7 @@ class StartableTasks:
                     yield Reopening(self._queue.queue, hold.key, rank, lanes)
 
     def _matching(self, kinds: str | None, effects: str | None) -> str:
-        lanes: str = self._tx.one(
-            "lanes_matching", queue=self._queue.queue, kinds=kinds, effects=effects
-        ).value
-        return lanes
+        return self._tx.one("lanes_matching", queue=self._queue.queue, kinds=kinds, effects=effects).value
 
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
         """Return the matching lanes whose kinds are not blocked, and True if those are all the lanes."""

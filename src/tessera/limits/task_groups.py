@@ -21,13 +21,9 @@ from tessera.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 
 
-class ReadyTask(Protocol):
+class ReadyTask(reservations.Requesting, Protocol):
     """The fields of a new or stored task that determine its group."""
 
-    @property
-    def task_id(self) -> str: ...
-    @property
-    def queue(self) -> int: ...
     @property
     def kind(self) -> str: ...
     @property
@@ -36,17 +32,6 @@ class ReadyTask(Protocol):
     def priority(self) -> int: ...
     @property
     def created_at(self) -> int: ...
-    @property
-    def uses(self) -> str | None: ...
-
-
-class Using(Protocol):
-    """The fields of a task that identify its resources."""
-
-    @property
-    def queue(self) -> int: ...
-    @property
-    def uses(self) -> str | None: ...
 
 
 class Opened(Struct, frozen=True):
@@ -79,7 +64,7 @@ class Freed(Struct, frozen=True):
     limit: int = GROUPS_RECHECKED
 
 
-def unlimited(tx: Transaction, new: Iterable[Using]) -> list[tuple[int, int]]:
+def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
     """Return (queue, level) pairs for the queues whose `limited` level the new tasks raise."""
     needed: dict[int, int] = {}
     for task in new:
@@ -127,7 +112,7 @@ def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
         reservations.request(tx, tasks)
 
 
-def freed(tx: Transaction, tasks: Iterable[Using]) -> None:
+def freed(tx: Transaction, tasks: Iterable[reservations.Requesting]) -> None:
     """Free the resources of ended leases. Call this once per lease, in the transaction that ends it."""
     counts: dict[tuple[int, str], dict[str, int]] = {}
     for task in tasks:

@@ -1,3 +1,1 @@
-"""Requeue failed tasks. The failed task is kept, and a new task (its successor) replaces it in the
-workflow.
-"""
+"""Requeue failed tasks. A failed task is kept, and a new task (its successor) takes its place."""

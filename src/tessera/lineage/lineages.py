@@ -9,12 +9,12 @@ Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-plac
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CANCELLED, DONE, ENDED, FAILED
 from tessera.lineage.rows import Member
-from tessera.queue.rows import NamedTask, TaskRow
+from tessera.queue.rows import ListedTask, NamedTask, OutcomeRow, TaskRow
 from tessera.storage.port import Transaction
 
 
@@ -77,17 +77,7 @@ class Lineages:
         return next((member.serial for member in earlier if member.dependencies), task.serial)
 
 
-class Listed(Protocol):
-    """A row in a list of children or dependencies."""
-
-    @property
-    def serial(self) -> int: ...
-
-    @property
-    def requeued_from(self) -> int | None: ...
-
-
-L = TypeVar("L", bound=Listed)
+L = TypeVar("L", ListedTask, OutcomeRow)
 
 
 def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:

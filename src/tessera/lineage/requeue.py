@@ -1,4 +1,4 @@
-"""The requeue operation for one task. `triage.changing.requeue_tasks` is the bulk form.
+"""The requeue operation for one task. `triage.bulk_changes.requeue_tasks` is the bulk form.
 
 Why: docs/decisions/leases-and-claims.md#commands-are-safe-to-repeat
 """
@@ -26,8 +26,7 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
     creates no new task.
     """
     grants.require_admin(caller)
-    dead = tasks.get_task(tx, caller, request.task_id)
-    grants.require_task_access(caller, tasks.queue_of(tx, dead).name, dead.kind)
+    dead = tasks.writable_task(tx, caller, request.task_id)
     grants.may_start(caller, dead.effect)
     if dead.state != DEAD:
         raise InvalidState("only a dead task can be requeued")

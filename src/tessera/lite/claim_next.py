@@ -20,7 +20,7 @@ from tessera.lite.settle_claim import Settle, Settled, settle_claim
 from tessera.lite.winner import winner
 from tessera.storage.operations import Operation, PauseStep, VerbStep
 
-_RESERVE = Guarded(reserve_claim, None)
+_RESERVE = Guarded(reserve_claim)
 _BUSY = Rejected("rate_limited", retryable=True, retry_after_seconds=MISSED_RETRY_SECONDS)
 
 
@@ -83,8 +83,7 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
         return None
     won = winner(rows, reserved.accounts or [payer_of(proof)], reserved.task, claim.fencing_token)
     winner_id = None if won is None else won.claim.claim_id
-    settled: Settled = yield VerbStep(settle_claim, Settle(claim.claim_id, proof, winner_id))
-    return settled
+    return (yield VerbStep(settle_claim, Settle(claim.claim_id, proof, winner_id)))
 
 
 def payer_of(proof: Proof) -> str:

@@ -57,9 +57,7 @@ def define_workspace(
         secret=secret,
         now=created_at,
     )
-    tx.event(
-        "workspace_defined", key_id=caller.key_id, data=json_text({"workspace_id": request.workspace_id})
-    )
+    caller.record(tx, "workspace_defined", workspace_id=request.workspace_id)
     runtime.reach("define_workspace.written")
     return workspace_views.workspace_model(
         WorkspaceRow(request.workspace_id, request.name, secret, created_at)
@@ -79,8 +77,7 @@ def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]
     A role's topic cannot change, because it holds the proofs of past claims. A new role's topic must be in
     the configured log.
     """
-    role: Role = yield VerbStep(_DEFINE_ROLE, RoleDefinition(request, log.is_local))
-    return role
+    return (yield VerbStep(_DEFINE_ROLE, RoleDefinition(request, log.is_local)))
 
 
 def define_role_at(tx: Transaction, runtime: Runtime, caller: Caller, definition: RoleDefinition) -> Role:
@@ -90,8 +87,7 @@ def define_role_at(tx: Transaction, runtime: Runtime, caller: Caller, definition
     runtime.reach("define_role.read")
 
     tx.save("define_role", role)
-    named = {"workspace_id": role.workspace_id, "role_id": role.role_id}
-    tx.event("role_defined", key_id=caller.key_id, data=json_text(named))
+    caller.record(tx, "role_defined", workspace_id=role.workspace_id, role_id=role.role_id)
     runtime.reach("define_role.written")
     return workspace_views.role_model(role)
 
@@ -129,8 +125,7 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
     """
     grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
-    queue = tasks.get_queue(tx, caller, request.queue_id)
-    grants.require_queue_access(caller, queue.name)
+    queue = tasks.accessible_queue(tx, caller, request.queue_id)
     assignment = WorkspaceQueue(workspace_id=request.workspace_id, queue_id=queue.name)
     if queue.workspace_id not in (None, request.workspace_id):
         raise InvalidState("the queue belongs to another workspace")
@@ -141,8 +136,7 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
         return assignment
 
     tx.write("assign_queue", queue=queue.queue, workspace_id=request.workspace_id)
-    data = json_text({"workspace_id": request.workspace_id})
-    tx.event("queue_assigned", queue.queue, key_id=caller.key_id, data=data)
+    caller.record(tx, "queue_assigned", queue.queue, workspace_id=request.workspace_id)
     runtime.reach("assign_queue.written")
     return assignment
 
@@ -171,10 +165,9 @@ def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     runtime.reach("define_agent.read")
 
     tx.save("define_agent", agent)
-    named = {"workspace_id": request.workspace_id, "agent_id": request.agent_id}
-    tx.event("agent_defined", key_id=caller.key_id, data=json_text(named))
+    caller.record(tx, "agent_defined", workspace_id=request.workspace_id, agent_id=request.agent_id)
     runtime.reach("define_agent.written")
     return workspace_views.agent_model(agent)
 
 
-_DEFINE_ROLE: Final = Guarded(define_role_at, None)
+_DEFINE_ROLE: Final = Guarded(define_role_at)

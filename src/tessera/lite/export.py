@@ -61,4 +61,4 @@ def workspace_secret(
     return WorkspaceSecret(workspace_id=workspace.workspace_id, secret=workspace.secret)
 
 
-_TOPIC = Guarded(topic_of_role, None)
+_TOPIC = Guarded(topic_of_role)

@@ -44,15 +44,13 @@ class HederaLog:
         self._runtime = runtime
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Append a message and return a pending proof, with its consensus time if the mirror shows it in
-        time.
+        """Append a message and return a pending proof. Its consensus time is None if the mirror lags.
 
         Raises `Unavailable` on failure. Unless the error is `definite`, the message may still be in the topic
         or arrive later.
         """
         check_appendable(topic_id, message)
-        proof: Proof = yield Work(partial(self._append, topic_id, message), outside=True)
-        return proof
+        return (yield Work(partial(self._append, topic_id, message), outside=True))
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
         """Append a claim message, then poll until the mirror shows every message of its contest."""
@@ -61,10 +59,7 @@ class HederaLog:
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
         """Return a topic's messages after a sequence number, as far as the mirror has them."""
-        rows: list[TopicMessage] = yield Work(
-            partial(rows_of, self._mirror, topic_id, after, limit), outside=True
-        )
-        return rows
+        return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
 
     def payer(self) -> Operation[str]:
         """Return the operator's account, which pays for messages."""
@@ -73,8 +68,7 @@ class HederaLog:
 
     def make_topic(self) -> Operation[str]:
         """Create a topic that only the holder of the submit key can write to, and return its id."""
-        topic_id: str = yield Work(self._network.create_topic, outside=True)
-        return topic_id
+        return (yield Work(self._network.create_topic, outside=True))
 
     def close(self) -> None:
         """Close the connections to the network and the mirror."""

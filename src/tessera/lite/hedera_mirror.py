@@ -111,10 +111,7 @@ class MirrorLog:
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
         """Return a topic's messages after a sequence number, as far as the mirror has them."""
-        rows: list[TopicMessage] = yield Work(
-            partial(rows_of, self._mirror, topic_id, after, limit), outside=True
-        )
-        return rows
+        return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
 
     def make_topic(self) -> Operation[str]:
         """Raise `InvalidRequest`, because this log is read-only."""
@@ -125,8 +122,7 @@ class MirrorLog:
         """Return the configured account, or the store's local account if there is none."""
         if self._account is not None:
             return self._account
-        account: str = yield from LOCAL.payer()
-        return account
+        return (yield from LOCAL.payer())
 
     def close(self) -> None:
         """Close the connections to the mirror."""

@@ -36,9 +36,7 @@ class LocalLog:
     contests = CONTESTS_PER_CLAIM
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Append a message in its own transaction. The proof is already verified, since the store hashed
-        it.
-        """
+        """Append a message in its own transaction, and return a proof that is already verified."""
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message))
         return result[0]
@@ -58,13 +56,11 @@ class LocalLog:
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
         """Return a topic's messages after a sequence number, in order."""
-        rows: list[TopicMessage] = yield ReadStep(_READ, ReadTopic(topic_id, after, limit))
-        return rows
+        return (yield ReadStep(_READ, ReadTopic(topic_id, after, limit)))
 
     def payer(self) -> Operation[str]:
         """Return the store's local account."""
-        account: str = yield ReadStep(_PAYER, Nothing())
-        return account
+        return (yield ReadStep(_PAYER, Nothing()))
 
     def make_topic(self) -> Operation[str]:
         """Raise `InvalidRequest`, because local topics are created automatically by their first message."""
@@ -210,6 +206,6 @@ def _read(tx: Transaction, topic_id: str, after: int, limit: int) -> list[TopicM
 
 
 _APPEND = Guarded(append_message, append_messages)
-_READ = Guarded(read_topic, None)
-_PAYER = Guarded(own_account, None)
-LOCAL: Final = LocalLog()  # it keeps nothing of its own, so one serves every store
+_READ = Guarded(read_topic)
+_PAYER = Guarded(own_account)
+LOCAL: Final = LocalLog()  # stateless, so all stores share this instance

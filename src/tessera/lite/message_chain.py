@@ -32,9 +32,7 @@ class Chain:
         self._topic = entity(topic_id)
 
     def follow(self, rows: Sequence[TopicMessage]) -> Break | None:
-        """Verify the next rows and advance the chain. Stop at the first invalid row and return its
-        `Break`.
-        """
+        """Verify rows and advance the chain. Return a `Break` at the first invalid row, otherwise None."""
         for index, row in enumerate(rows):
             reason = self._step(row)
             if reason is not None:

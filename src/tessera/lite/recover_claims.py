@@ -36,9 +36,7 @@ from tessera.storage.port import Transaction
 
 
 class InterruptedClaim(Struct, frozen=True):
-    """An interrupted claim, the accounts that its topic trusts, and whether that topic is in the local
-    log.
-    """
+    """An interrupted claim, with its topic's trusted accounts and whether the topic is local."""
 
     claim: ClaimRow
     accounts: list[str]
@@ -149,5 +147,5 @@ def _proof(row: TopicMessage) -> Proof:
     )
 
 
-_FIND_WORK: Final = Guarded(left_behind, None)
-_FORGET: Final = Guarded(forget_requests, None)
+_FIND_WORK: Final = Guarded(left_behind)
+_FORGET: Final = Guarded(forget_requests)

@@ -28,7 +28,6 @@ class TopicCheck:
         self._trusted = frozenset(trusted)
         self._page: Sequence[TopicMessage] = ()
         self._logged: list[LiteClaim | None] = []
-        self._commitments: dict[str, Commitments] = {}  # keyed by workspace secret
 
     def rows(self, page: Sequence[TopicMessage]) -> str | None:
         """Verify a page's hash chain and record its winners. Return the first problem, or None."""
@@ -45,9 +44,7 @@ class TopicCheck:
         return None
 
     def claims(self, claims: Sequence[PlacedClaim]) -> str | None:
-        """Compare stored claims with their messages in the current page. Return the first problem, or
-        None.
-        """
+        """Compare stored claims with the current page's messages. Return the first problem, or None."""
         for first, second in pairwise(claims):
             if first.sequence_number == second.sequence_number:
                 return (
@@ -99,10 +96,7 @@ class TopicCheck:
 
     def _expected_message(self, claim: PlacedClaim) -> LiteClaim:
         """Rebuild the message that a stored claim should have produced."""
-        commitments = self._commitments.get(claim.secret)
-        if commitments is None:
-            commitments = self._commitments[claim.secret] = Commitments(bytes.fromhex(claim.secret))
-        of = commitments.of
+        of = Commitments(bytes.fromhex(claim.secret)).of
         return LiteClaim(
             claim.claim_id,
             of("workspace", claim.workspace_id),

@@ -150,6 +150,6 @@ def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: li
     runtime.reach("note_verified.written")
 
 
-_TOPICS = Guarded(topics_pending, None)
-_PENDING = Guarded(proofs_pending, None)
-_NOTE = Guarded(note_verified, None)
+_TOPICS = Guarded(topics_pending)
+_PENDING = Guarded(proofs_pending)
+_NOTE = Guarded(note_verified)

@@ -149,15 +149,13 @@ def topics_to_verify(
 def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> TopicRow:
     """Return the head of a topic in the local log."""
     grants.require_admin(caller)
-    head: TopicRow = tx.one("topic_head", topic_id=request)
-    return head
+    return tx.one("topic_head", topic_id=request)
 
 
 def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
     """Return the highest sequence number in a topic that any claim refers to, or 0."""
     grants.require_admin(caller)
-    number: int = tx.one("last_place", topic_id=request).value
-    return number
+    return tx.one("last_place", topic_id=request).value
 
 
 def claims_placed(
@@ -180,8 +178,8 @@ def claims_known(tx: Transaction, runtime: Runtime, caller: Caller, request: lis
     return {row.value for row in tx.all("claims_known", claim_ids=json_text(request))}
 
 
-_TOPICS = Guarded(topics_to_verify, None)
-_LAST = Guarded(last_place, None)
-_HEAD = Guarded(topic_head, None)
-_PLACED = Guarded(claims_placed, None)
-_KNOWN = Guarded(claims_known, None)
+_TOPICS = Guarded(topics_to_verify)
+_LAST = Guarded(last_place)
+_HEAD = Guarded(topic_head)
+_PLACED = Guarded(claims_placed)
+_KNOWN = Guarded(claims_known)

@@ -72,5 +72,4 @@ def for_holder(tx: Transaction, task: TaskRow) -> Brief:
 def trace_of(tx: Transaction, _runtime: Runtime, task_id: str) -> str | None:
     """Return the `traceparent` that a task was enqueued with, or None if it has none or does not exist."""
     found = tx.one("traceparent_of", task_id=task_id)
-    trace: str | None = None if found is None else found.value
-    return trace
+    return None if found is None else found.value

@@ -39,8 +39,7 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
     Tasks that depend on a cancelled task treat it as finished. Running model jobs are asked to stop.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
-    task = tasks.get_task(tx, caller, request.task_id)
-    grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
+    task = tasks.writable_task(tx, caller, request.task_id)
     grants.require_effect_class(caller, task.effect)
     if task.state in ENDED:
         raise InvalidState(f"the task is already {STATES[task.state]}")

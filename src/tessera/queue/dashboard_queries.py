@@ -10,8 +10,8 @@ from msgspec import Struct
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.canonical_json import json_text, receipt_hash
-from tessera.core.errors import InvalidState, TesseraError
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidState
 from tessera.core.limits import (
     EVENTS_SEARCHED_MAX,
     EVENTS_SHOWN_MAX,
@@ -28,7 +28,7 @@ from tessera.queue import queries, stored_results
 from tessera.queue import tasks as task_rows
 from tessera.queue.define_queue import shown
 from tessera.queue.models import AskTask, Event, QueueConfig, Result, TaskRef, TaskView
-from tessera.queue.resume import require_parked
+from tessera.queue.resume import resumable_task
 from tessera.queue.rows import EdgeRow, EventMark, EventRow, InputRow, ParkedRow, Relative, TaskRow
 from tessera.storage.port import Transaction
 
@@ -138,11 +138,7 @@ def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked
 
 def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> ParkedTask:
     """Return one parked task. Raise the same errors that `resume` would raise for this caller."""
-    task = task_rows.get_task(tx, caller, request.task_id)
-    grants.require_task_access(caller, task_rows.queue_of(tx, task).name, task.kind)
-    grants.may_start(caller, task.effect)
-    require_parked(tx, task)
-    grants.may_resume(caller, task.parked_by)
+    task = resumable_task(tx, caller, request.task_id)
     if task.due is not None and task.due <= tx.now:
         raise InvalidState("the deadline for answering has passed")
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)
@@ -177,14 +173,10 @@ def story(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskPageRe
 
 def _is_intact(result: Result) -> bool:
     """Return True if a result matches its receipt's hash, or if retention removed its output."""
-    if result.error == stored_results.REMOVED:
-        return True
-    try:
-        output = bytes(result.output).decode()
-        found = receipt_hash(result.task_id, result.fencing_token, result.ok, output, result.error)
-    except (UnicodeDecodeError, TesseraError):
-        return False
-    return found == result.sha256
+    error = None if result.error is None else result.error.encode()
+    return result.error == stored_results.REMOVED or stored_results.is_intact(
+        result.task_id, result.fencing_token, result.ok, bytes(result.output), error, result.sha256
+    )
 
 
 def _task_events(

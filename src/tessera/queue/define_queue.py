@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from msgspec import UNSET
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
@@ -37,13 +37,13 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     number = tx.one("next_queue").value if queue is None else queue.queue
     before = DEFAULTS if queue is None else shown(queue)
     changes = {name: value for name, value in asdict(request).items() if value is not UNSET}
-    after = QueueConfig(**{**asdict(before), **changes})
+    after = replace(before, **changes)
     runtime.reach("define_queue.read")
 
     tx.write("define_queue", queue=number, **asdict(after))
     if queue is None:
         tx.write("start_counts", queue=number)
-    tx.event("queue_defined", number, key_id=caller.key_id)
+    caller.record(tx, "queue_defined", number)
     if after.paused != before.paused:
         _note_pause(tx, caller, number, after.paused)
     runtime.reach("define_queue.written")
@@ -75,9 +75,8 @@ def shown(queue: QueueRow) -> QueueConfig:
 
 def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *, paused: bool) -> QueueConfig:
     grants.require_admin(caller)
-    queue = tasks.get_queue(tx, caller, name)
-    grants.require_queue_access(caller, name)
-    after = QueueConfig(**{**asdict(shown(queue)), "paused": paused})
+    queue = tasks.accessible_queue(tx, caller, name)
+    after = replace(shown(queue), paused=paused)
     runtime.reach("pause_queue.read")
     if paused == queue.paused:
         return after
@@ -89,6 +88,6 @@ def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *,
 
 
 def _note_pause(tx: Transaction, caller: Caller, queue: int, paused: bool) -> None:
-    tx.event("queue_paused" if paused else "queue_resumed", queue, key_id=caller.key_id)
+    caller.record(tx, "queue_paused" if paused else "queue_resumed", queue)
     if not paused:
         tx.ready(queue)

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from msgspec import Raw, structs
+from msgspec import structs
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import ANSWERS_WITH_LEASE_BYTES_MAX, NOTES_WITH_LEASE_MAX, QUESTIONS_WITH_LEASE_MAX
-from tessera.core.models import NULL
+from tessera.core.models import NULL, raw
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.lineage import lineages
 from tessera.queue.models import Handover, Instructions, Note, Progress, Question
@@ -41,13 +41,8 @@ def of_task(tx: Transaction, queue: QueueRow, task: TaskRow, instructions: list[
         notes=[note(row) for row in notes],
         questions=_with_room(questions(tx, [row.value for row in numbers])),
         progress=progress(report),
-        checkpoint=NULL if report is None or report.checkpoint is None else Raw(report.checkpoint.encode()),
+        checkpoint=raw(None if report is None else report.checkpoint),
     )
-
-
-def without_title(found: Handover, task: TaskRow) -> Handover:
-    """Replace the title with the task's kind, for a caller who may not see the brief."""
-    return structs.replace(found, title=task.kind)
 
 
 def title_of(tx: Transaction, task: TaskRow) -> str:
@@ -166,13 +161,13 @@ def question(row: QuestionRow) -> Question:
         queue=row.queue,
         kind=row.kind,
         question=row.text,
-        answer_schema=NULL if row.answer_schema is None else Raw(row.answer_schema.encode()),
+        answer_schema=raw(row.answer_schema),
         park=row.park,
         asked_by=row.worker,
         asked_key=row.key_id,
         asked_at=rfc3339(row.asked_at),
         timed_out=timed_out,
-        answer=NULL if answer is None else Raw(answer.encode()),
+        answer=raw(answer),
         answered_by=author,
         answered_at=rfc3339_or_none(at),
     )

@@ -8,21 +8,21 @@ from __future__ import annotations
 
 from functools import partial
 
-from msgspec import Raw, structs
+from msgspec import structs
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.canonical_json import canonical, json_text
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import SECOND_US, USAGE_BYTES_MAX
-from tessera.core.models import NULL
+from tessera.core.models import optional_document, raw
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, DEAD, JOB_ENDED, LEASED
 from tessera.core.timestamps import rfc3339
 from tessera.queue import cancelled_jobs, dependencies, failures, leases, overdue, removed_tasks, tasks
 from tessera.queue.models import Job, Jobs, KnownJob, ListJobs, RegisterJob, UpdateJob
-from tessera.queue.rows import JobRow, QueueRow, TaskRow
+from tessera.queue.rows import JobRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
 CANCELLED = "model job cancelled"
@@ -75,13 +75,12 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     finishes. After an hour in that status without a report it becomes `incomplete`, and later reports still
     record usage and cost. Cancelling a job while its lease is live fails the task.
     """
-    usage = (
-        None if bytes(request.usage) == bytes(NULL) else canonical(request.usage, "usage", USAGE_BYTES_MAX)
-    )
+    usage = optional_document(request.usage, "usage", USAGE_BYTES_MAX)
     if usage is not None and not usage.startswith("{"):
         raise InvalidRequest("usage: must be an object")
     job = _get_job(tx, caller, request.job_id)
-    _check_owner(tx, caller, job)
+    grants.require_queue_access(caller, tasks.queue_of(tx, job).name)
+    grants.owns_lease(caller, job.key_id)
     status = _next_status(_status_at(job, tx.now), request.status)
     task: TaskRow = tx.one("task_numbered", serial=job.serial)
     failure = None
@@ -110,11 +109,9 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
 
 def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -> Jobs:
     """List model jobs, oldest first, for one task or for every queue that the caller can access."""
-    serial, queues = None, tasks.covered(tx, caller, None)
+    serial, queues = None, tasks.covered(tx, caller)
     if request.task_id is not None:
-        task = tasks.get_task(tx, caller, request.task_id)
-        grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
-        serial = task.serial
+        serial = tasks.readable_task(tx, caller, request.task_id).serial
     last = 0 if not request.after else _get_job(tx, caller, request.after).job
     rows = tx.all("jobs_page", serial=serial, queues=queues, after=last, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "job_id")
@@ -123,20 +120,9 @@ def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -
 
 def _get_job(tx: Transaction, caller: Caller, job_id: str) -> JobRow:
     job: JobRow | None = tx.one("job_named", job_id=job_id)
-    if job is None or not grants.sees_workspace(caller, _workspace_of(tx, job)):
+    if job is None or not grants.sees_workspace(caller, tasks.queue_of(tx, job).workspace_id):
         raise NotFound("the job does not exist")
     return job
-
-
-def _workspace_of(tx: Transaction, job: JobRow) -> str | None:
-    queue: QueueRow = tx.one("queue_numbered", queue=job.queue)
-    return queue.workspace_id
-
-
-def _check_owner(tx: Transaction, caller: Caller, job: JobRow) -> None:
-    """Raise an error unless the caller is the owner or uses the API key that claimed the job's task."""
-    grants.require_queue_access(caller, tx.one("queue_numbered", queue=job.queue).name)
-    grants.owns_lease(caller, job.key_id)
 
 
 def _same_job(caller: Caller, known: JobRow, request: RegisterJob, now: int) -> Job:
@@ -160,9 +146,7 @@ def _public(status: str) -> str:
 
 
 def _next_status(status: str, reported: str | None) -> str:
-    """Return a job's status after a report. Ended statuses are final, and only they replace a stop
-    request.
-    """
+    """Return a job's status after a report. Only a final status replaces `cancel_requested`."""
     if reported is None or status in (reported, ABANDONED):
         return status
     if status in JOB_ENDED:
@@ -196,7 +180,7 @@ def _to_model(job: JobRow, now: int) -> Job:
         fencing_token=job.fencing_token,
         model=job.model,
         status=_public(_status_at(job, now)),
-        usage=Raw(job.usage.encode()),
+        usage=raw(job.usage),
         cost_usd=job.cost_usd,
         created_at=rfc3339(job.created_at),
         updated_at=rfc3339(job.updated_at),

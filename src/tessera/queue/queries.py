@@ -8,13 +8,13 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_BRIEFS_BYTES_MAX, PARKED_COUNTED_MAX, SECOND_US
-from tessera.core.models import NULL, ListNames, Nothing
+from tessera.core.models import NULL, ListNames, Nothing, raw
 from tessera.core.names import EVENT_TYPES, VERSION
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.timestamps import rfc3339
-from tessera.limits import queue_limits, stalled, waiting
+from tessera.limits import stalled, waiting
 from tessera.lineage import lineages
 from tessera.queue import leases, stored_results
 from tessera.queue import tasks as task_rows
@@ -58,8 +58,7 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
 
 def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) -> TaskView:
     """Get one task. With `follow`, get the latest successor of a requeued task."""
-    row = task_rows.get_task(tx, caller, request.task_id)
-    grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
+    row = task_rows.readable_task(tx, caller, request.task_id)
     if request.follow:
         row = lineages.current(tx, row)
         grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
@@ -86,20 +85,17 @@ def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[T
     """Return the rows for a page of tasks, plus one extra row if there is a next page."""
     after = 0 if not request.after else task_rows.get_task(tx, caller, request.after).serial
     queues = task_rows.covered(tx, caller, request.queue)
-    rows: list[TaskRow]
     if request.state is request.kind is queues is None:
-        rows = tx.all("tasks_page", after=after, limit=request.limit + 1)
-    else:
-        states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
-        rows = tx.all(
-            "tasks_page_of",
-            after=after,
-            limit=request.limit + 1,
-            queues=queues,
-            kind=request.kind,
-            states=json_text([*states]),
-        )
-    return rows
+        return tx.all("tasks_page", after=after, limit=request.limit + 1)
+    states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
+    return tx.all(
+        "tasks_page_of",
+        after=after,
+        limit=request.limit + 1,
+        queues=queues,
+        kind=request.kind,
+        states=json_text([*states]),
+    )
 
 
 def results(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Results:
@@ -107,8 +103,7 @@ def results(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
 
     A corrupt result has a null output and an error that reports the corruption.
     """
-    row = task_rows.get_task(tx, caller, request.task_id)
-    grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
+    row = task_rows.readable_task(tx, caller, request.task_id)
     return Results(results=[_result(row, result) for result in tx.all("results_of", serial=row.serial)])
 
 
@@ -127,10 +122,9 @@ def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts
 
 def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: QueueRef) -> Backlog:
     """Count a queue's unfinished tasks. The cost does not depend on the size of the queue."""
-    queue = task_rows.get_queue(tx, caller, request.name)
-    grants.require_queue_access(caller, queue.name)
+    queue = task_rows.accessible_queue(tx, caller, request.name)
     row: BacklogRow = tx.one("backlog", queue=queue.queue, parked_max=PARKED_COUNTED_MAX)
-    held_back = queue_limits.held_back(tx, queue)
+    held_back = waiting.held_back(tx, queue)
     needs = waiting.needing_effects(tx, caller, queue) if row.ready else {}
     return Backlog(
         queue.name, row.ready, row.leased, row.waiting - row.parked, row.parked, held_back, needs or UNSET
@@ -218,5 +212,5 @@ def event(row: EventRow) -> Event:
         worker=row.worker,
         fencing_token=row.fencing_token,
         key_id=row.key_id,
-        data=NULL if row.data is None else Raw(row.data.encode()),
+        data=raw(row.data),
     )

@@ -73,6 +73,12 @@ def of_tasks(tx: Transaction, task_ids: Iterable[str]) -> dict[str, list[Removed
     return found
 
 
+def visible(tx: Transaction, caller: Caller, task_id: str) -> list[RemovedTask]:
+    """Return the remaining rows of a removed task, or none if its workspace is hidden from the caller."""
+    rows = of_tasks(tx, [task_id]).get(task_id)
+    return rows if rows and grants.sees_workspace(caller, rows[-1].workspace_id) else []
+
+
 def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
     """Return a `NamedTask` for each of the given ids that belongs to a removed task."""
     return {
@@ -102,15 +108,13 @@ def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
 
 def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
     """Raise `NotFound` with the removal date if retention has removed the task."""
-    rows = of_tasks(tx, [task_id]).get(task_id)
-    if rows and grants.sees_workspace(caller, rows[-1].workspace_id):
+    if rows := visible(tx, caller, task_id):
         raise NotFound(removal_message(rows[-1]))
 
 
 def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
     """Raise `StaleLease` for a lease operation on a task that retention has removed."""
-    rows = of_tasks(tx, [task_id]).get(task_id)
-    if rows and grants.sees_workspace(caller, rows[-1].workspace_id):
+    if rows := visible(tx, caller, task_id):
         grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
         raise StaleLease(removal_message(rows[-1]))
 
@@ -134,8 +138,8 @@ def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool
     `StaleLease` if the key is new.
     """
     assert request.idempotency_key is not None
-    rows = of_tasks(tx, [request.task_id]).get(request.task_id)
-    if not rows or not grants.sees_workspace(caller, rows[-1].workspace_id):
+    rows = visible(tx, caller, request.task_id)
+    if not rows:
         raise NotFound("the task does not exist")
     grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
     first = under_keys(tx, [request.idempotency_key]).get(request.idempotency_key)

@@ -22,11 +22,7 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
     the number of the task's current park.
     """
     document = canonical(request.input, "input", INPUT_BYTES_MAX)
-    task = tasks.get_task(tx, caller, request.task_id)
-    grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
-    grants.may_start(caller, task.effect)
-    require_parked(tx, task)
-    grants.may_resume(caller, task.parked_by)
+    task = resumable_task(tx, caller, request.task_id)
     if request.park is not None and request.park != task.parks:
         raise InvalidState(
             f"the input is for park {request.park}, but the task's current park is {task.parks}"
@@ -38,6 +34,15 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
     stored_questions.write_resumption(tx, caller, resumption, None)
     runtime.reach("resume.written")
     return view
+
+
+def resumable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
+    """Return a task's row, after checking that the task is parked and that the caller may resume it."""
+    task = tasks.writable_task(tx, caller, task_id)
+    grants.may_start(caller, task.effect)
+    require_parked(tx, task)
+    grants.may_resume(caller, task.parked_by)
+    return task
 
 
 def require_parked(tx: Transaction, task: TaskRow) -> None:

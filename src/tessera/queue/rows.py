@@ -43,18 +43,9 @@ class BacklogRow(Row, frozen=True):
     parked: int
 
 
-class HealthRow(Row, frozen=True):
-    """A queue's counts, the time of its oldest claimable task, and its number of unprocessed expired
-    leases.
-    """
+class HealthRow(CountsRow, frozen=True):
+    """A queue's counts, the time of its oldest claimable task, and its number of overdue leases."""
 
-    name: str
-    ready: int
-    leased: int
-    waiting: int
-    done: int
-    dead: int
-    cancelled: int
     oldest_ready_at: int | None
     expired_leases: int
 
@@ -341,11 +332,8 @@ class RequirementRow(Row, frozen=True):
     capabilities: str
 
 
-class RemovedTask(Row, frozen=True):
-    """A record of a removed task: one of its results, or its final state if it ended without a result.
-
-    `found_by` is the hex hash of the idempotency key that matched, if the lookup was by key.
-    """
+class LeafRow(Row, frozen=True):
+    """The fields of a removed task that a leaf of the receipt tree hashes."""
 
     leaf: int
     task: bytes
@@ -353,6 +341,14 @@ class RemovedTask(Row, frozen=True):
     state: int
     at: int
     sha256: bytes | None
+
+
+class RemovedTask(LeafRow, frozen=True):
+    """A record of a removed task: one of its results, or its final state if it ended without a result.
+
+    `found_by` is the hex hash of the idempotency key that matched, if the lookup was by key.
+    """
+
     removed_on: int
     has_own_key: int
     queue: int

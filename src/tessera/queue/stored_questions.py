@@ -24,16 +24,16 @@ class Resumption(Struct, frozen=True):
 
 
 def question_values(
-    task: TaskRow, caller: Caller, text: str, schema: str | None, park: int | None
+    task: TaskRow, key_id: str | None, text: str, schema: str | None, park: int | None
 ) -> dict[str, object]:
-    """Return the `insert_question` parameters for a question from a task's lease holder."""
+    """Return the `insert_question` parameters for a question that the API key `key_id` asked about a task."""
     return dict(
         serial=task.serial,
         queue=task.queue,
         park=park,
         fencing_token=task.fencing_token,
         worker=task.worker,
-        key_id=caller.key_id,
+        key_id=key_id,
         text=text,
         answer_schema=schema,
     )
@@ -59,16 +59,7 @@ def write_resumption(tx: Transaction, caller: Caller, resumed: Resumption, worke
     answer = dict(serial=task.serial, park=task.parks, key_id=caller.key_id, now=tx.now)
     tx.write("insert_input", input=resumed.document, **answer)
     if not resumed.has_stored_question:
-        parked = dict(
-            serial=task.serial,
-            queue=task.queue,
-            park=task.parks,
-            fencing_token=task.fencing_token,
-            worker=None,
-            key_id=task.parked_by,
-            text=task.park_reason or "",
-            answer_schema=None,
-        )
+        parked = question_values(task, task.parked_by, task.park_reason or "", None, task.parks)
         tx.write("insert_question", question_id=resumed.question_id, now=task.updated_at, **parked)
     write_answer(tx, caller, resumed.question_id, None, worker)
     tasks.move(tx, task, resumed.after, "resumed", caller.key_id, park=task.parks)

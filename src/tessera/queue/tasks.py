@@ -22,7 +22,7 @@ from tessera.limits import reservations, task_groups
 from tessera.lineage import lineages
 from tessera.queue import briefs, event_log, removed_tasks
 from tessera.queue.models import TaskView
-from tessera.queue.rows import ListedTask, NamedTask, QueueRow, TaskRow
+from tessera.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskRow
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -40,6 +40,20 @@ def get_task(
         reject_removed(tx, caller, task_id)
     if task is None or not is_visible(tx, caller, task):
         raise NotFound("the task does not exist")
+    return task
+
+
+def readable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
+    """Return a task's row, after checking that the caller's API key covers its queue."""
+    task = get_task(tx, caller, task_id)
+    grants.require_queue_access(caller, queue_of(tx, task).name)
+    return task
+
+
+def writable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
+    """Return a task's row, after checking that the caller's API key covers its queue and its kind."""
+    task = get_task(tx, caller, task_id)
+    grants.require_task_access(caller, queue_of(tx, task).name, task.kind)
     return task
 
 
@@ -88,32 +102,34 @@ def get_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     return queue
 
 
+def accessible_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
+    """Return a queue's row, after checking that the caller's API key covers the queue."""
+    queue = get_queue(tx, caller, name)
+    grants.require_queue_access(caller, name)
+    return queue
+
+
 def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
     """Return the queues visible to the caller by name, including those its API key cannot access."""
     queues: list[QueueRow] = tx.all("all_queues")
     return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
 
 
-def queue_of(tx: Transaction, task: TaskRow) -> QueueRow:
-    """Return the row of a task's queue."""
+def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
+    """Return the row of the queue that a task or its model job belongs to."""
     return tx.one("queue_numbered", queue=task.queue)
 
 
-def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
-    """Return the queue numbers that a listing should search, as a JSON array, or None for all queues."""
+def covered(tx: Transaction, caller: Caller, queue: str | None = None) -> str | None:
+    """Return the numbers of the queues that a listing should search, as a JSON array, or None for all.
+
+    The listing covers `queue` if one is given, and otherwise every queue that the caller can access.
+    """
     if queue is not None:
-        known = get_queue(tx, caller, queue)
-        grants.require_queue_access(caller, queue)
-        return json_text([known.queue])
-    return all_covered(tx, caller)
-
-
-def all_covered(tx: Transaction, caller: Caller) -> str | None:
-    """Return the numbers of the queues the caller can access, as a JSON array, or None for all queues."""
+        return json_text([accessible_queue(tx, caller, queue).queue])
     if caller.queues is None and caller.admin:
         return None
-    is_visible = visible_queues(tx, caller)
-    return json_text([row.queue for row in is_visible if grants.sees_queue(caller, row.name)])
+    return json_text([row.queue for row in visible_queues(tx, caller) if grants.sees_queue(caller, row.name)])
 
 
 def move(

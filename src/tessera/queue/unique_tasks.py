@@ -31,10 +31,11 @@ def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str],
         if spec.unique_key is not None:
             wanted.setdefault(spec.queue, set()).add(spec.unique_key)
     queues: list[QueueRow | None] = [tx.one("queue_named", name=name) for name in sorted(wanted)]
-    return _holders(tx, {queue.queue: wanted[queue.name] for queue in queues if queue is not None})
+    return holders_of(tx, {queue.queue: wanted[queue.name] for queue in queues if queue is not None})
 
 
-def _holders(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int, str], KeyHolder]:
+def holders_of(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int, str], KeyHolder]:
+    """Return the latest task created with each of the `wanted` keys, by queue number and key."""
     return {
         (queue, row.unique_key): row
         for queue, keys in wanted.items()
@@ -72,14 +73,12 @@ class Inheritance:
         self._taken: dict[tuple[int, str], str] = {}  # keys taken by successors in this transaction
 
     def load(self, queues: Mapping[int, int]) -> None:
-        """Load the tasks' keys and current holders. `queues` maps task serials to their successors'
-        queues.
-        """
+        """Load tasks' unique keys and their holders. `queues` maps each serial to its successor's queue."""
         wanted: dict[int, set[str]] = {}
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
             self._keys[key.serial] = key
             wanted.setdefault(queues[key.serial], set()).add(key.unique_key)
-        self._holders |= _holders(self._tx, wanted)
+        self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
         """Give a successor the unique key of its lineage, if there is one.

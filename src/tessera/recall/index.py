@@ -73,7 +73,12 @@ def brief_beginning(tx: Transaction, task_id: str) -> str:
     row: ChunkRow | None = tx.one("brief_beginning", task_id=task_id, bytes=TRIGGER_CHARS_MAX)
     if row is None or not row.bytes:  # SQLite's substr of an empty blob is NULL
         return ""
-    extracted = plain_text.of_bytes(row.bytes, len(row.bytes) < TRIGGER_CHARS_MAX, "application/json", "")
+    return brief_words(row.bytes)
+
+
+def brief_words(start: bytes) -> str:
+    """Return the words that make a tombstone searchable, from the first bytes of the task's brief."""
+    extracted = plain_text.of_bytes(start, len(start) < TRIGGER_CHARS_MAX, "application/json", "")
     return f"{extracted.title} {extracted.text}"
 
 

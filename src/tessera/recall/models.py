@@ -87,12 +87,9 @@ class Noun(Answer, frozen=True):
     versions: list[NounVersion]
 
 
-class ReadNoun(Model, frozen=True):
+class ReadNoun(NounRef, frozen=True):
     """A request to read up to `length` bytes of a record or object as text, starting at offset `first`."""
 
-    place: Name
-    key: Key
-    home: Home | None = None
     version: Version | None = None
     first: After = 0
     length: Slice = limits.SLICE_BYTES_DEFAULT

@@ -21,17 +21,9 @@ class NounRow(Row, frozen=True):
     text: str
 
 
-class FoundNoun(Row, frozen=True):
+class FoundNoun(NounRow, frozen=True):
     """An indexed record or object that matches a query. A higher `rank` is a better match."""
 
-    in_bucket: int
-    place: str
-    key: str
-    version: int
-    size: int
-    sha256: str
-    title: str
-    text: str
     rank: float
 
 

@@ -197,7 +197,7 @@ def _search_result(row: FoundNoun, terms: Sequence[Phrase], best: float) -> Noun
     )
 
 
-def _head(tx: Transaction, request: NounRef | ReadNoun) -> tuple[BucketRow | None, int]:
+def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
     """Return a noun's bucket (None for a record) and its latest version number. Raises `NotFound`."""
     if request.home != "store":
         bucket: BucketRow | None = tx.one("bucket_named", name=request.place)

@@ -8,14 +8,12 @@ See docs/decisions/records-and-files.md#feeds-have-no-gaps.
 
 from __future__ import annotations
 
-from msgspec import Raw
-
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
-from tessera.core.canonical_json import canonical, json_text
+from tessera.core.canonical_json import canonical
 from tessera.core.limits import PAGE_BYTES_MAX, PAYLOAD_BYTES_MAX
-from tessera.core.models import ListNames
+from tessera.core.models import ListNames, raw
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
@@ -37,8 +35,7 @@ def publish_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: Pub
     else:
         tx.write("move_feed", feed=feed.feed, head=feed.head, now=tx.now)
     tx.write("add_feed_item", name=request.feed, cursor=cursor, payload=payload, now=tx.now)
-    data = json_text({"feed": request.feed, "cursor": cursor})
-    tx.event("feed_published", key_id=caller.key_id, data=data)
+    caller.record(tx, "feed_published", feed=request.feed, cursor=cursor)
     runtime.reach("publish_feed.written")
     return Published(feed=request.feed, cursor=cursor, published_at=rfc3339(tx.now))
 
@@ -73,6 +70,4 @@ def feeds(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames)
 
 
 def _item_model(row: FeedItemRow) -> FeedItem:
-    return FeedItem(
-        cursor=row.cursor, payload=Raw(row.payload.encode()), published_at=rfc3339(row.published_at)
-    )
+    return FeedItem(cursor=row.cursor, payload=raw(row.payload), published_at=rfc3339(row.published_at))

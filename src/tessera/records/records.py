@@ -11,7 +11,7 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import compare_and_set, key_prefixes, text_sizes
 from tessera.core.batch_outcomes import only, result_or_error
-from tessera.core.canonical_json import canonical, json_text
+from tessera.core.canonical_json import canonical
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, PAGE_BYTES_MAX, RECORD_BYTES_MAX
 from tessera.core.models import ListNames
@@ -52,7 +52,8 @@ def puts(
         versions.write(tx, written, heads)
     for (caller, _), rows in zip(requests, decided, strict=True):
         if isinstance(rows, list):
-            tx.event("records_written", key_id=caller.key_id, data=_event_data(rows))
+            named = [{"store": row.store, "key": row.key, "version": row.version} for row in rows]
+            caller.record(tx, "records_written", records=named)
     runtime.reach("put_record.written")
     return [
         _response(request, outcome) if isinstance(outcome, list) else outcome
@@ -141,11 +142,6 @@ def _row(tx: Transaction, write: PutRecord, current: int | None) -> RecordRow:
 
 def _writes(request: PutRecord | PutRecords) -> Sequence[PutRecord]:
     return [request] if isinstance(request, PutRecord) else request.writes
-
-
-def _event_data(rows: Sequence[RecordRow]) -> str:
-    named = [{"store": row.store, "key": row.key, "version": row.version} for row in rows]
-    return json_text({"records": named})
 
 
 def _response(request: PutRecord | PutRecords, rows: list[RecordRow]) -> RecordVersion | Written:

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from msgspec import Raw
-
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden
+from tessera.core.models import raw
 from tessera.core.names import REFLEXES, RESERVED_STORE_PREFIX, TOMBSTONES
 from tessera.core.timestamps import rfc3339
 from tessera.recall import index
@@ -55,7 +54,7 @@ def to_model(row: RecordRow) -> RecordVersion:
         store=row.store,
         key=row.key,
         version=row.version,
-        value=Raw(row.value.encode()),
+        value=raw(row.value),
         created_at=rfc3339(row.created_at),
     )
 

@@ -30,7 +30,7 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
     if expired:
         tx.write("remove_events", seqs=json_text(expired))
-        _log_removal(tx, sweep, len(expired))
+        sweeps.log_removal(tx, sweep, len(expired))
     place = str(old[-1].seq) if old else sweep.place
     sweeps.save_progress(tx, sweep, place, len(expired), is_finished=len(old) < REMOVED_ROWS_PAGE)
     runtime.reach("remove_events.written")
@@ -56,7 +56,7 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
     if cursors:
         tx.write("remove_items", feed=place, cursor=cursors[-1])
-        _log_removal(tx, sweep, len(cursors))
+        sweeps.log_removal(tx, sweep, len(cursors))
         place -= len(cursors) == REMOVED_ROWS_PAGE  # revisit this feed, which may have more
     is_finished = not cursors and len(page) < REMOVED_ROWS_PAGE
     sweeps.save_progress(
@@ -138,17 +138,9 @@ def _save_progress(
     if selected:
         before = page.index(selected[-1]) - 1
         place = page[before].key if before >= 0 else sweep.place
-        _log_removal(tx, sweep, number, name=sweep.name)
+        sweeps.log_removal(tx, sweep, number, name=sweep.name)
     else:
         place = page[-1].key if page else sweeps.START
     is_finished = not selected and len(page) < REMOVED_TASKS_PAGE
     sweeps.save_progress(tx, sweep, sweeps.START if is_finished else place, number, is_finished=is_finished)
     return number
-
-
-def _log_removal(tx: Transaction, sweep: Sweep, number: int, **more: str) -> None:
-    tx.event(
-        "removed",
-        queue=sweep.number if sweep.what in sweeps.QUEUE_DATA_TYPES and sweep.number else None,
-        data=json_text({"what": sweep.what, "number": number, **more}),
-    )

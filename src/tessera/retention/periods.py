@@ -6,7 +6,6 @@ from typing import cast
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
 from tessera.core.models import Nothing
@@ -46,8 +45,7 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
             tx.write("put_retention_term", **params)
         if progress:
             tx.write("restart_retention")
-        data = {"what": request.what, "name": request.name, "days": request.days}
-        tx.event("retention_set", key_id=caller.key_id, data=json_text(data))
+        caller.record(tx, "retention_set", what=request.what, name=request.name, days=request.days)
         before = None if keep_seconds is None else TermRow(request.what, request.name, keep_seconds, tx.now)
     runtime.reach("set_retention.written")
     if before is None:
@@ -106,22 +104,18 @@ def expired(tx: Transaction, runtime: Runtime, caller: Caller, request: AskExpir
 def _count(tx: Transaction, sweep: Sweep) -> ExpiredCount:
     """Count the expired items of one sweep."""
     until = sweep.cutoff(tx.now)
-    count: ExpiredCount
     if sweep.what == "tasks":
-        count = tx.one("count_ended_tasks", queue=sweep.number, until=until)
-    elif sweep.what == "outputs":
-        count = tx.one("count_old_outputs", queue=sweep.number, until=until)
-    elif sweep.what == "events":
-        last: int = tx.one("last_seq").value or 0
-        params = dict(before=last, until=until, restored=KEPT_EVENT)
-        count = tx.one("count_old_events", queue=sweep.number, **params)
-    elif sweep.what == "records":
-        count = tx.one("count_replaced_records", store=sweep.name, until=until)
-    elif sweep.what == "objects":
-        count = tx.one("count_replaced_objects", bucket=sweep.number, until=until)
-    else:
-        count = ExpiredCount(0, None)  # the caller counts each feed separately
-    return count
+        return tx.one("count_ended_tasks", queue=sweep.number, until=until)
+    if sweep.what == "outputs":
+        return tx.one("count_old_outputs", queue=sweep.number, until=until)
+    if sweep.what == "events":
+        last = tx.one("last_seq").value or 0
+        return tx.one("count_old_events", queue=sweep.number, before=last, until=until, restored=KEPT_EVENT)
+    if sweep.what == "records":
+        return tx.one("count_replaced_records", store=sweep.name, until=until)
+    if sweep.what == "objects":
+        return tx.one("count_replaced_objects", bucket=sweep.number, until=until)
+    return ExpiredCount(0, None)  # the caller counts each feed separately
 
 
 def _removed_by_period(rows: list[SweepRow], periods: RetentionPeriods) -> dict[tuple[str, str], int]:

@@ -11,7 +11,6 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339
 from tessera.queue import removed_tasks
-from tessera.queue.rows import RemovedTask
 from tessera.retention import merkle, receipt_log
 from tessera.retention.models import KeptReceipt, RemovedRef, RemovedTaskView
 from tessera.retention.receipt_log import NodeReader
@@ -24,8 +23,8 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
 
     Anyone can check the proofs offline with the script that `tessera retention verifier` prints.
     """
-    rows: list[RemovedTask] = removed_tasks.of_tasks(tx, [request.task_id]).get(request.task_id, [])
-    if not rows or not grants.sees_workspace(caller, rows[-1].workspace_id):
+    rows = removed_tasks.visible(tx, caller, request.task_id)
+    if not rows:
         raise NotFound("retention has not removed a task with this id")
     grants.require_queue_access(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")

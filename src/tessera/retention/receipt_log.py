@@ -15,9 +15,10 @@ from tessera.core.rows import Text
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339
 from tessera.queue import removed_tasks
+from tessera.queue.rows import LeafRow
 from tessera.retention import merkle, signed_roots
 from tessera.retention.merkle import LEVEL_BITS, Tree
-from tessera.retention.rows import LeafRow, NodeRow, ReceiptLog
+from tessera.retention.rows import NodeRow, ReceiptLog
 from tessera.retention.signed_roots import Root
 from tessera.storage.port import Transaction
 

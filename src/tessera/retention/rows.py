@@ -129,17 +129,6 @@ class NodeRow(Row, frozen=True):
     hash: bytes
 
 
-class LeafRow(Row, frozen=True):
-    """The stored fields that a leaf hashes."""
-
-    leaf: int
-    task: bytes
-    fencing_token: int
-    state: int
-    at: int
-    sha256: bytes | None
-
-
 class OldEvent(Row, frozen=True):
     """The fields of an event that determine whether it is removed."""
 

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX, REMOVAL_CHECK_SECONDS, REMOVAL_RESTART_SECONDS, SECOND_US
 from tessera.core.names import ALL
 from tessera.files.rows import BucketRow
@@ -100,6 +101,12 @@ def save_progress(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is
         begun_at=sweep.begun_at,
         removed=removed,
     )
+
+
+def log_removal(tx: Transaction, sweep: Sweep, number: int, **details: object) -> None:
+    """Append a `removed` event with the number of items that a sweep has removed."""
+    queue = sweep.number if sweep.what in QUEUE_DATA_TYPES and sweep.number else None
+    tx.event("removed", queue, data=json_text({"what": sweep.what, "number": number, **details}))
 
 
 def _resume(sweep: Sweep, progress: Mapping[tuple[str, str], SweepRow], now: int) -> Sweep:

@@ -58,18 +58,12 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
         if root not in family and family:
             place, is_finished = str(root.serial - 1), False  # continue this large family on the next page
             break
-    receipts = ReceiptWriter(tx)
-    results: list[KeptResult] = tx.all("results_to_remove", serials=_serials(to_remove)) if to_remove else []
+    receipts, serials = ReceiptWriter(tx), _serials(to_remove)
+    results: list[KeptResult] = tx.all("results_to_remove", serials=serials) if to_remove else []
     emptied = _save_receipts(receipts, to_remove, results)
-    row_counts: TaskRowCounts | None = (
-        tx.one("belongings_of_tasks", serials=_serials(to_remove)) if to_remove else None
-    )
-    costs: list[CostRow] = (
-        tx.all("costs_to_keep", serials=_serials(to_remove)) if row_counts and row_counts.jobs else []
-    )
-    neighbours: list[Neighbour] = (
-        tx.all("neighbours_of_removed", serials=_serials(to_remove)) if to_remove else []
-    )
+    row_counts: TaskRowCounts | None = tx.one("belongings_of_tasks", serials=serials) if to_remove else None
+    costs: list[CostRow] = tx.all("costs_to_keep", serials=serials) if row_counts and row_counts.jobs else []
+    neighbours: list[Neighbour] = tx.all("neighbours_of_removed", serials=serials) if to_remove else []
     runtime.reach("remove_tasks.read")
 
     if row_counts is not None:
@@ -84,12 +78,12 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
             tx.save_all("keep_removed_cost", costs)
         for table, statement in _TASK_TABLES.items():
             if getattr(row_counts, table):
-                tx.write(statement, serials=_serials(to_remove))
+                tx.write(statement, serials=serials)
         _unlink(tx, neighbours, needs.lineages, removed)
         tx.save_all("remove_task", to_remove)
         for task in to_remove:
             tx.count(task.queue, task.state, None)
-        _log_removal(tx, sweep, len(to_remove), receipts)
+        sweeps.log_removal(tx, sweep, len(to_remove), **receipts.event_data)
     sweeps.save_progress(tx, sweep, place, len(to_remove), is_finished=is_finished)
     runtime.reach("remove_tasks.written")
     return len(to_remove)
@@ -115,7 +109,7 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     if results:
         receipts.write(tx)
         tx.write("empty_results", results=json_text([result.result for result in results]))
-        _log_removal(tx, sweep, len(results), receipts)
+        sweeps.log_removal(tx, sweep, len(results), **receipts.event_data)
     sweeps.save_progress(tx, sweep, place, len(results), is_finished=is_finished)
     runtime.reach("remove_outputs.written")
     return len(results)
@@ -181,11 +175,6 @@ def _add_receipt(receipts: ReceiptWriter, task: EndedTask, result: KeptResult) -
         result.sha256,
         result.idempotency_key,
     )
-
-
-def _log_removal(tx: Transaction, sweep: Sweep, number: int, receipts: ReceiptWriter) -> None:
-    data = {"what": sweep.what, "number": number, **receipts.event_data}
-    tx.event("removed", queue=sweep.number, data=json_text(data))
 
 
 def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:

@@ -23,7 +23,7 @@ from tessera.core.models import decode
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.timestamps import rfc3339
-from tessera.queue import enqueue, removed_tasks, tasks
+from tessera.queue import briefs, enqueue, removed_tasks, tasks, unique_tasks
 from tessera.queue.cancel import Cancellation, plan_cancellation, write_cancellation
 from tessera.queue.enqueue import NewTasks
 from tessera.queue.models import TaskSpec
@@ -94,6 +94,14 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
     return replace(spec, task_id=task_id, depends_on=[] if depends_on is None else [depends_on])
 
 
+def validated_spec(task: str) -> TaskSpec:
+    """Build the spec of a new template, and check its brief and uniqueness options as `enqueue` would."""
+    spec = spec_of(task)
+    briefs.accepted(spec.brief, "task.brief")
+    unique_tasks.validate_uniqueness(spec)
+    return spec
+
+
 class Slots(Struct, frozen=True):
     """A schedule and the ids of the tasks that it is about to create, in order."""
 
@@ -134,7 +142,7 @@ class Plan(Struct, frozen=True):
                 data = {"schedule": outcome.row.name, "slots": list(outcome.skipped)}
                 if self.refusal is not None:
                     data["refusal"] = self.refusal.code
-                tx.event("slots_skipped", outcome.row.queue, key_id=caller.key_id, data=json_text(data))
+                caller.record(tx, "slots_skipped", outcome.row.queue, **data)
 
 
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.canonical_json import canonical, json_text
+from tessera.core.canonical_json import canonical
 from tessera.core.cron_syntax import reject_oversized_steps
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import BRIEF_BYTES_MAX
@@ -18,7 +18,7 @@ from tessera.core.models import NULL, ListNames
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339_or_none
-from tessera.queue import briefs, tasks, unique_tasks
+from tessera.queue import tasks
 from tessera.queue.enqueue import queue_for
 from tessera.queue.models import Enqueued, EnqueuedBefore
 from tessera.schedules import due_slots
@@ -39,21 +39,19 @@ def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     if before is not None:
         _check_access(tx, caller, before)
     after = _changed(before, request, runtime.now_us())
-    spec = due_slots.spec_of(after.task)
-    briefs.accepted(spec.brief, "task.brief")
-    unique_tasks.validate_uniqueness(spec)
+    spec = due_slots.validated_spec(after.task)
     after = replace(after, queue=queue_for(tx, caller, spec).queue)
     runtime.reach("define_schedule.read")
 
     tx.save("save_schedule", after)
-    tx.event("schedule_defined", after.queue, key_id=caller.key_id, data=_event_data(after))
+    caller.record(tx, "schedule_defined", after.queue, schedule=after.name)
     runtime.reach("define_schedule.written")
     return _to_model(after)
 
 
 def schedules(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Schedules:
     """List the schedules of the queues that the caller can access, sorted by name."""
-    queues = tasks.all_covered(tx, caller)
+    queues = tasks.covered(tx, caller)
     rows = tx.all("schedules_page", after=request.after or "", queues=queues, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
     return Schedules(schedules=[_to_model(row) for row in page], next=after)
@@ -88,7 +86,7 @@ def remove_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     runtime.reach("remove_schedule.read")
 
     tx.write("remove_schedule", name=row.name, revision=row.revision)
-    tx.event("schedule_removed", row.queue, key_id=caller.key_id, data=_event_data(row))
+    caller.record(tx, "schedule_removed", row.queue, schedule=row.name)
     runtime.reach("remove_schedule.written")
     return _to_model(replace(row, next_at=None))
 
@@ -163,10 +161,6 @@ def _merged(before: str, changes: Raw) -> str:
     fields = {**msgspec.json.decode(before, type=dict[str, Raw]), **fields}
     merged = {name: value for name, value in fields.items() if value != NULL}
     return canonical(Raw(msgspec.json.encode(merged)), "task", BRIEF_BYTES_MAX)
-
-
-def _event_data(row: ScheduleRow) -> str:
-    return json_text({"schedule": row.name})
 
 
 def _to_model(row: ScheduleRow) -> Schedule:

@@ -24,5 +24,4 @@ def is_due(clock: SlotClock, now: int) -> bool:
 
 def next_of_all(tx: Transaction, runtime: Runtime) -> SlotClock:
     """Return the `SlotClock` of all queues combined."""
-    clock: SlotClock = tx.one("slot_clock_of_all")
-    return clock
+    return tx.one("slot_clock_of_all")

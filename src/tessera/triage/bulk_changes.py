@@ -163,9 +163,7 @@ def new_id(tx: Transaction, runtime: Runtime) -> str:
 def each_allowed(
     tx: Transaction, caller: Caller, task_ids: list[str], check: Callable[[Caller, TaskRow], None]
 ) -> tuple[list[TaskRow], dict[str, str]]:
-    """Return the tasks that pass `check` and the caller's permissions, in order, and a reason for each other
-    id.
-    """
+    """Return the tasks that pass the permission checks and `check`, and why each other id was skipped."""
     known = tasks.tasks_by_id(tx, task_ids)
     rows: list[TaskRow] = []
     passed_over: dict[str, str] = {}

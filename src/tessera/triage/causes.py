@@ -23,9 +23,8 @@ NO_ERROR: Final = "no error was given"
 ANALYZED_BYTES_MAX: Final = 256 << 10  # of an error before it is truncated
 _TRUNCATED: Final = re.compile(r"([^\n]*+)\n\[truncated; cause ([0-9a-f]{12})\]\n")
 _CACHED_MAX: Final = 20_000
-_cached: Final[
-    dict[bytes, str]
-] = {}  # by the error's hash: the web UI groups the same errors every few seconds
+# Causes by the error's hash. The web UI groups the same errors every few seconds.
+_cached: Final[dict[bytes, str]] = {}
 
 
 def error_summary(error: str | None) -> str:

@@ -6,17 +6,15 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.access.grants import Caller
 from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
-from tessera.core.timestamps import rfc3339
 from tessera.queue import removed_tasks, tasks
 from tessera.storage.port import Transaction
 from tessera.triage.filters import parse_time
 from tessera.triage.models import AskCosts, Cost, Costs
-from tessera.triage.rows import JobCost, RemovedJobs
+from tessera.triage.rows import DailyCost, JobCost
 
 UNKNOWN = "unknown"  # the worker of a job whose lease ended without a result
 # Usage fields that do not overlap, so that their sum is the total number of tokens.
@@ -26,18 +24,6 @@ TOKENS: Final = (
     "cache_creation_input_tokens",
     "cache_read_input_tokens",
 )
-
-
-class _Spent(Struct, frozen=True):
-    """The cost of one job, or of one day's jobs of removed tasks."""
-
-    day: str
-    queue: str
-    worker: str
-    model: str
-    cost_usd: float
-    jobs: int = 1
-    unpriced: int = 0
 
 
 def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) -> Costs:
@@ -59,11 +45,11 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
     )
     jobs, whole = [_spent(row) for row in rows[:JOBS_SCANNED_MAX]], len(rows) <= JOBS_SCANNED_MAX
     if whole:
-        removed: list[RemovedJobs] = tx.all(
+        removed: list[DailyCost] = tx.all(
             "costs_of_removed", since=since // removed_tasks.DAY_US, queues=queues
         )
-        jobs += [_spent_by_removed(row) for row in removed if row.day * removed_tasks.DAY_US < until]
-    days = _by(jobs, lambda job: job.day)
+        jobs += [row for row in removed if row.day * removed_tasks.DAY_US < until]
+    days = _by(jobs, lambda job: removed_tasks.day_text(job.day))
     return Costs(
         total_usd=sum(job.cost_usd for job in jobs),
         queues=_by(jobs, lambda job: job.queue),
@@ -84,32 +70,15 @@ def tokens_in(usage: str) -> int:
     return sum(number for number in numbers if isinstance(number, int))
 
 
-def _spent(row: JobCost) -> _Spent:
-    return _Spent(
-        day=rfc3339(row.created_at)[:10],
-        queue=row.queue,
-        worker=row.worker or "",
-        model=row.model,
-        cost_usd=row.cost_usd or 0,
-        unpriced=int(row.cost_usd is None),
-    )
+def _spent(job: JobCost) -> DailyCost:
+    """Express one job's cost as a daily total, so that it can be added to those of removed tasks."""
+    day, unpriced = job.created_at // removed_tasks.DAY_US, int(job.cost_usd is None)
+    return DailyCost(day, job.queue, job.worker or "", job.model, 1, unpriced, job.cost_usd or 0)
 
 
-def _spent_by_removed(row: RemovedJobs) -> _Spent:
-    return _Spent(
-        day=removed_tasks.day_text(row.day),
-        queue=row.queue,
-        worker=row.worker,
-        model=row.model,
-        cost_usd=row.cost_usd,
-        jobs=row.jobs,
-        unpriced=row.unpriced,
-    )
-
-
-def _by(jobs: Sequence[_Spent], name: Callable[[_Spent], str]) -> list[Cost]:
+def _by(jobs: Sequence[DailyCost], name: Callable[[DailyCost], str]) -> list[Cost]:
     """Group the costs by `name`, highest first."""
-    groups: dict[str, list[_Spent]] = {}
+    groups: dict[str, list[DailyCost]] = {}
     for job in jobs:
         groups.setdefault(name(job), []).append(job)
     sums = [

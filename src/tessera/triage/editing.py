@@ -39,21 +39,6 @@ class Edit(Struct, frozen=True):
     title: str | None = None
 
 
-class PreviousValues(Struct, frozen=True):
-    """A task's values before an edit, as saved in `task_edits`."""
-
-    change_id: str
-    serial: int
-    key_id: str | None
-    now: int
-    queue: int
-    priority: int
-    not_before: int | None
-    cancel_at: int | None
-    attempts: int
-    with_brief: int
-
-
 def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditTasks) -> Edited:
     """Change the brief, title, priority, queue, delay or deadline of ready and waiting tasks.
 
@@ -67,7 +52,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     if bool(given) == (request.undo is not None):
         raise InvalidRequest(f"specify either fields to edit ({', '.join(FIELDS)}, brief) or undo")
     change_id = request.change_id or new_id(tx, runtime)
-    target = None if request.queue is None else _target(tx, caller, request.queue)
+    target = None if request.queue is None else tasks.accessible_queue(tx, caller, request.queue)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_edit)
     if request.undo is None:
         edits = _with_time_to_start([_edit(tx, request, row, target, brief) for row in rows], passed_over)
@@ -106,18 +91,10 @@ def _may_edit(caller: Caller, row: TaskRow) -> None:
         raise InvalidState(f"the task is {STATES[row.state]}, not ready or waiting")
 
 
-def _target(tx: Transaction, caller: Caller, name: str) -> QueueRow:
-    queue = tasks.get_queue(tx, caller, name)
-    grants.require_queue_access(caller, name)
-    return queue
-
-
 def _edit(
     tx: Transaction, request: EditTasks, row: TaskRow, target: QueueRow | None, brief: str | None
 ) -> Edit:
-    """Plan the edit of one task. A title that was derived from the old brief is derived again from the new
-    one.
-    """
+    """Plan the edit of one task. A title derived from the old brief is rederived from the new brief."""
     after = transitions.edited(
         row,
         tx.now,
@@ -174,7 +151,7 @@ def _restored(
             reason = "edited again since, or already undone" if saved else "not edited by that change"
             passed_over[row.task_id] = reason
             continue
-        # if so, a backoff or release set `not_before`
+        # If the task was claimed after the edit, its `not_before` comes from a backoff or a release.
         claimed_since = saved.attempts not in (None, row.attempts)
         after = transitions.edited(
             row,
@@ -220,19 +197,19 @@ def _move_statements(tx: Transaction, edit: Edit) -> tuple[str, ...]:
 
 def _write(tx: Transaction, edit: Edit, change_id: str, key_id: str | None, moves: tuple[str, ...]) -> None:
     before, after = edit.before, edit.after
-    previous = PreviousValues(
-        change_id,
-        before.serial,
-        key_id,
-        tx.now,
-        before.queue,
-        before.priority,
-        before.not_before,
-        before.cancel_at,
-        before.attempts,
-        int(edit.brief is not None),
+    tx.write(
+        "keep_edit",
+        change_id=change_id,
+        serial=before.serial,
+        key_id=key_id,
+        now=tx.now,
+        queue=before.queue,
+        priority=before.priority,
+        not_before=before.not_before,
+        cancel_at=before.cancel_at,
+        attempts=before.attempts,
+        with_brief=int(edit.brief is not None),
     )
-    tx.save("keep_edit", previous)
     if edit.brief is not None:
         tx.write("edit_brief", serial=after.serial, sha256=edit.sha256, brief=edit.brief, title=edit.title)
     tasks.edit(tx, before, after)

@@ -95,9 +95,7 @@ def _without_ids(text: str) -> str:
 
 
 def _is_random(word: str) -> bool:
-    """Return True if a word of eight or more letters and digits looks generated, unlike
-    `Base64DecodeError`.
-    """
+    """Return True if a long alphanumeric word looks random. Names like `Base64DecodeError` do not."""
     if word.endswith(("Error", "Exception")):
         return False
     letters, numbers = _DIGITS.subn("", word)

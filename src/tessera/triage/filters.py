@@ -7,7 +7,6 @@ bounded scan.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
@@ -38,9 +37,7 @@ def parse_time(stamp: str | None, field: str) -> int | None:
 
 
 class TaskScan:
-    """A bounded scan for the tasks that match a filter and that the caller can read, newest first by
-    default.
-    """
+    """A bounded scan for the matching tasks that the caller can read, newest first by default."""
 
     def __init__(
         self, tx: Transaction, caller: Caller, request: TaskFilter, *, oldest_first: bool = False
@@ -53,9 +50,8 @@ class TaskScan:
         self._since, self._until = parse_time(request.since, "since"), parse_time(request.until, "until")
         self._error = None if request.error is None else request.error.casefold()
         self._words = [] if request.text is None else request.text.casefold().split()
-        self._reads_briefs = (
-            caller.workspace_id is None
-        )  # a workspace's API keys may read a brief only under a lease
+        # A workspace's API keys may read a brief only under a lease.
+        self._reads_briefs = caller.workspace_id is None
         self._bytes = 0
         self.scanned = 0
         self.last: TaskRow | None = None  # the last task scanned
@@ -90,10 +86,11 @@ class TaskScan:
 
         Afterwards, `ended` is true if no tasks are left to scan.
         """
-        size = _FIRST_CHUNK
+        size, step = _FIRST_CHUNK, VERIFY_BYTES_PAGE if self._words else _CHUNK
         while self.scanned < TASKS_SCANNED_MAX and self._bytes < TEXT_SCANNED_BYTES_MAX:
             rows = self._rows(last, size)
-            for chunk in _slices(rows, VERIFY_BYTES_PAGE if self._words else _CHUNK):
+            for start in range(0, len(rows), step):
+                chunk = rows[start : start + step]
                 matches = self._matching(chunk)
                 for row in chunk:
                     self.scanned += 1
@@ -197,9 +194,3 @@ def workers(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, str]:
 def _dismissed(row: TaskRow) -> bool:
     """Return True if the task is dead and was dismissed."""
     return row.state == DEAD and row.cancel_reason is not None
-
-
-def _slices(rows: Sequence[TaskRow], size: int) -> Iterator[list[TaskRow]]:
-    remaining = iter(rows)
-    while chunk := list(islice(remaining, size)):
-        yield chunk

@@ -28,9 +28,7 @@ class DoneInMinute(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that may be resolved, with its queue's name. A `cancel_reason` means that it was
-    dismissed.
-    """
+    """A dead task that may be resolved, with its queue's name. `cancel_reason` is set if dismissed."""
 
     name: str
     serial: int
@@ -83,8 +81,8 @@ class FamilyCosts(Row, frozen=True):
     under_usd: float
 
 
-class RemovedJobs(Row, frozen=True):
-    """One day's job costs of tasks that retention has removed.
+class DailyCost(Row, frozen=True):
+    """The cost of one day's model jobs for a queue, worker and model, as retention keeps it.
 
     Days are numbered since 1970. `worker` is empty if it is unknown.
     """

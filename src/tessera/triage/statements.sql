@@ -141,7 +141,7 @@ where j.job < :before and j.created_at >= :since and j.created_at < :until
 order by j.job desc limit :limit;
 
 -- name: costs_of_removed
--- row: RemovedJobs
+-- row: DailyCost
 -- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
 select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd
 from removed_costs c cross join queues q on q.queue = c.queue

@@ -127,7 +127,7 @@ where t.cancel_reason is not null or t.requeued_from is not null
   or exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null);
 
 -- name: costs_of_removed
--- row: RemovedJobs
+-- row: DailyCost
 -- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
 select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd
 from removed_costs c join queues q on q.queue = c.queue

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.runtime import Runtime
 from tessera.core.states import FAILED
@@ -29,8 +28,7 @@ class About(Struct, frozen=True):
 
 def about(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> About:
     """Return the extra details of a task in a queue that the caller can read."""
-    task = tasks.get_task(tx, caller, request.task_id)
-    grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
+    task = tasks.readable_task(tx, caller, request.task_id)
     return About(
         title=titles(tx, caller, [task]).get(task.serial, ""),
         successor_id=successors(tx, [task]).get(task.serial),

@@ -34,7 +34,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
 
     Workers whose lease expired in the last hour are included.
     """
-    queues = tasks.all_covered(tx, caller)
+    queues = tasks.covered(tx, caller)
     rows: list[TaskRow] = tx.all(
         "tasks_page_of",
         after=0,

@@ -1,12 +1,13 @@
 """Back up, restore and verify a whole store.
 
-These operations can take a long time, so they report progress by calling `tell(step, done, total)`.
+These operations can take a long time, so they report progress by calling `on_progress(step, done, total)`.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import replace
 from typing import NoReturn
 
@@ -29,7 +30,7 @@ from tessera.storage.sqlite.readers import query_file
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.upkeep.models import BackedUp, Epoch, Restored, Verified
 from tessera.upkeep.new_epoch import store_restored
-from tessera.upkeep.verify import verification_error, verify
+from tessera.upkeep.verify import require_sound, verify
 
 
 class BaseKeeper:
@@ -41,13 +42,11 @@ class BaseKeeper:
 
     def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> Verified:
         """Check the store's integrity."""
-        verified: Verified = self._engine.read(verify, on_progress, roots)
-        return verified
+        return self._engine.read(verify, on_progress, roots)
 
     def new_epoch(self) -> Epoch:
         """Invalidate all leases and fencing tokens issued so far."""
-        epoch: Epoch = self._engine.submit(store_restored, 0, "[]").result()
-        return epoch
+        return self._engine.submit(store_restored, 0, "[]").result()
 
     def make_topic(self) -> MadeTopic:
         """Create a topic for a role in the ordered log that decides lite claims."""
@@ -61,11 +60,8 @@ class BaseKeeper:
             return run_steps(verify_topics(topic_id, self._log, on_progress), self._engine, OWNER)
         from tessera.lite.hedera_mirror import MirrorLog  # not needed for the built-in log
 
-        log = MirrorLog(mirror, log_from_environ(os.environ).hedera_account)
-        try:
+        with closing(MirrorLog(mirror, log_from_environ(os.environ).hedera_account)) as log:
             return run_steps(verify_topics(topic_id, log, on_progress), self._engine, OWNER)
-        finally:
-            log.close()
 
 
 class Keeper(BaseKeeper):
@@ -113,8 +109,7 @@ def backup(
         runtime.reach("backup.copied")
         store_files.sync(temporary)
         verified, numbers = query_file(temporary, runtime, _verify_copy, on_progress)
-        if not (verified.ok or unsound):
-            raise verification_error(verified, "no backup was made because the store failed verification")
+        require_sound(verified, "no backup was made because the store failed verification", unsound=unsound)
         size = os.stat(temporary).st_size
         runtime.reach("backup.checked")
         store_files.move_into_place(temporary, file, replace=force)
@@ -165,15 +160,12 @@ def _begin_epoch(
     def now_us() -> int:
         return max(runtime.now_us(), previous.last_instant)
 
-    engine = DirectEngine(temporary, replace(runtime, now_us=now_us))
-    try:
+    with closing(DirectEngine(temporary, replace(runtime, now_us=now_us))) as engine:
         verified: Verified = engine.read(verify, on_progress)
-        if not (verified.ok or unsound):
-            raise verification_error(verified, "nothing was restored because the backup failed verification")
-        epoch: Epoch = engine.submit(store_restored, previous.highest, previous.revoked).result()
-        return epoch
-    finally:
-        engine.close()
+        require_sound(
+            verified, "nothing was restored because the backup failed verification", unsound=unsound
+        )
+        return engine.submit(store_restored, previous.highest, previous.revoked).result()
 
 
 def _verify_copy(

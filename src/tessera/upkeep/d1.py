@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from tempfile import TemporaryDirectory
 
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
@@ -30,7 +31,7 @@ from tessera.upkeep.doctor import contents, diagnosis, late, schema_advice
 from tessera.upkeep.migrate_store import rebuild_search_index
 from tessera.upkeep.models import Advice, BackedUp, Diagnosis, Epoch, Restored, Verified
 from tessera.upkeep.new_epoch import store_restored
-from tessera.upkeep.verify import verification_error, verify
+from tessera.upkeep.verify import require_sound, verify
 
 
 class D1Keeper(BaseKeeper):
@@ -58,8 +59,9 @@ class D1Keeper(BaseKeeper):
         with refusals(), store_files.partial(file, self._runtime, 0o600) as temporary:
             os.unlink(temporary)  # only the name is needed, because the copy creates the file
             verified = self._copy_and_verify(temporary, on_progress, SqliteTarget.finish)
-            if not (verified.ok or unsound):
-                raise verification_error(verified, "no backup was made because the store failed verification")
+            require_sound(
+                verified, "no backup was made because the store failed verification", unsound=unsound
+            )
             numbers: Numbers = query_file(temporary, self._runtime, _numbers)
             size = os.stat(temporary).st_size
             store_files.move_into_place(temporary, file, replace=force)
@@ -73,15 +75,12 @@ class D1Keeper(BaseKeeper):
         roots: Sequence[str] = (),
     ) -> Verified:
         """Copy the store to a new SQLite file and verify the copy."""
-        target = SqliteTarget(file, self._runtime)
-        try:
+        with closing(SqliteTarget(file, self._runtime)) as target:
             target.begin(self._url)
             copying.copy(self._database, target, on_progress)
             rebuild_search_index(target)
             verified: Verified = target.look(verify, on_progress, roots)
             finish(target)
-        finally:
-            target.close()
         return verified
 
 
@@ -93,20 +92,10 @@ def restore(
         raise NotFound(f"backup file {file} does not exist")
     with refusals(), store_files.partial(file, runtime, 0o600) as temporary:
         copy(file, temporary, on_progress)
-        source = SqliteSource(temporary, runtime)
-        try:
-            target = D1Target(url, runtime)
-            try:
-                migrate_store.move(source, target, runtime, unsound=unsound, on_progress=on_progress)
-            finally:
-                target.close()
-        finally:
-            source.close()
-    engine = D1Engine(url, runtime)
-    try:
+        with closing(SqliteSource(temporary, runtime)) as source, closing(D1Target(url, runtime)) as target:
+            migrate_store.move(source, target, runtime, unsound=unsound, on_progress=on_progress)
+    with closing(D1Engine(url, runtime)) as engine:
         epoch: Epoch = engine.submit(store_restored, 0, "[]").result()
-    finally:
-        engine.close()
     return Restored(engine.database.shown, file, False, None, epoch)
 
 

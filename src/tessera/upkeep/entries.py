@@ -344,8 +344,7 @@ def read_entry(document: bytes) -> Entry:
         raise InvalidRequest("not an object with a type") from error
     if kind is None:
         raise InvalidRequest(f"type: must be one of {', '.join(_KINDS)}")
-    entry: Entry = decode(document, kind)
-    return entry
+    return decode(document, kind)
 
 
 def conflict_name(entry: Sequenced) -> str:

@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 
+from msgspec import Struct
+
 from tessera.core.names import EVENT_NUMBER, EVENT_TYPES
 from tessera.core.states import DONE, LEASED, STATES, TASK
 from tessera.upkeep.rows import EventToCheck, TaskToCheck
@@ -47,31 +49,20 @@ _FAILURES = EVENT_NUMBER["retry_scheduled"], EVENT_NUMBER["dead_lettered"]
 _MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # dead-lettering a ready task does not count as a failure
 
 
-class _History:
+class _History(Struct, gc=False):
     """One task's possible states and totals, derived from its events and results."""
 
-    __slots__ = (
-        "claims",
-        "failures",
-        "imported",
-        "is_successor",
-        "is_truncated",
-        "parks",
-        "possible",
-        "results",
-        "submits",
-        "successes",
-        "token",
-    )
-
-    def __init__(self) -> None:
-        self.possible = _BIT[_NOTHING]
-        self.is_truncated = False  # retention removed the task's first event
-        self.is_successor = False  # a successor may have inherited parks
-        self.imported = False  # an imported task has no events from before the import
-        self.claims = self.token = self.submits = self.failures = self.parks = self.results = (
-            self.successes
-        ) = 0
+    possible: int = _BIT[_NOTHING]
+    is_truncated: bool = False  # retention removed the task's first event
+    is_successor: bool = False  # a successor may have inherited parks
+    imported: bool = False  # an imported task has no events from before the import
+    claims: int = 0
+    token: int = 0
+    submits: int = 0
+    failures: int = 0
+    parks: int = 0
+    results: int = 0
+    successes: int = 0
 
 
 class Audit:

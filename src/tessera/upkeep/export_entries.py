@@ -15,25 +15,25 @@ from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX, TASKS_PER_EXPORT_READ
+from tessera.core.models import raw
 from tessera.core.names import TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue import define_queue, removed_tasks, tasks
-from tessera.queue.rows import QueueRow, TaskRow
+from tessera.queue.rows import QueueRow
 from tessera.schedules.models import Missed, Overlap
 from tessera.storage.port import Transaction
 from tessera.upkeep import export_files, export_tasks
 from tessera.upkeep.entries import CostEntry, NoteEntry, PauseEntry, RecordEntry, ScheduleEntry
 from tessera.upkeep.export_files import Pages, cursor_number
-from tessera.upkeep.export_tasks import TaskPage, raw
+from tessera.upkeep.export_tasks import TaskPage
 from tessera.upkeep.import_plan import HELD
 from tessera.upkeep.models import Exported, ExportEntries
-from tessera.upkeep.rows import ExportedLeaf, ExportedRecord
 
 _encode = msgspec.json.Encoder().encode
 _ANY_STATE: Final = json_text(list(range(len(STATES))))
-_CURSORS_MAX: Final = 10_000  # ends a page on which most rows belong to other queues
+_CURSORS_MAX: Final = 10_000  # rows scanned per page, in case most of them belong to other queues
 _NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
     "feeds": export_files.feeds,
     "buckets": export_files.buckets,
@@ -148,17 +148,14 @@ class _Reader:
             if by_id and request.after
             else cursor_number(request.after)
         )
-        while True:
-            rows: list[TaskRow] = tx.all(
-                "tasks_page_of",
-                after=last,
-                limit=TASKS_PER_EXPORT_READ,
-                queues=self._numbers,
-                kind=None,
-                states=_ANY_STATE,
-            )
-            if not rows:
-                return
+        while rows := tx.all(
+            "tasks_page_of",
+            after=last,
+            limit=TASKS_PER_EXPORT_READ,
+            queues=self._numbers,
+            kind=None,
+            states=_ANY_STATE,
+        ):
             page = TaskPage(tx, rows, self._names, request.format, self.left_out)
             for row in rows:
                 yield row.task_id if by_id else str(row.serial), page.entries(row)
@@ -167,10 +164,7 @@ class _Reader:
     def removed(self) -> Pages:
         """Yield the tasks that retention removed, in order of removal."""
         first = cursor_number(self._request.after)
-        while True:
-            leaves: list[ExportedLeaf] = self._tx.all("exported_leaves", first=first, limit=PAGE_MAX)
-            if not leaves:
-                return
+        while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
             found = export_tasks.removed(self._tx, leaves, self._names)
             for row in leaves:
                 first = row.leaf + 1
@@ -225,12 +219,9 @@ class _Reader:
             store, _, rest = self._request.after.partition("/")
             key, _, number = rest.rpartition("/")
             version = cursor_number(number)
-        while True:
-            rows: list[ExportedRecord] = self._tx.all(
-                "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
-            )
-            if not rows:
-                return
+        while rows := self._tx.all(
+            "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
+        ):
             for row in rows:
                 oldest = bool(row.is_oldest and row.version > 1 and self._request.format > 1) or UNSET
                 at = rfc3339(row.created_at)

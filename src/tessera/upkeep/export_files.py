@@ -9,10 +9,10 @@ from msgspec import UNSET
 
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
+from tessera.core.models import raw
 from tessera.core.timestamps import rfc3339
 from tessera.storage.port import Transaction
 from tessera.upkeep.entries import BUILT_IN_BUCKETS, BucketEntry, FeedHeadEntry, ItemEntry, ObjectEntry
-from tessera.upkeep.export_tasks import raw
 from tessera.upkeep.rows import ExportedItem, ExportedObject
 
 Pages = Iterator[tuple[str, Sequence[object]]]  # each cursor, with the entries that end at it

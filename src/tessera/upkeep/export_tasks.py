@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
-from tessera.core.models import NULL
+from tessera.core.models import NULL, raw
 from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
 from tessera.core.states import DEAD, INPUT, STATES, WAIT_REASONS, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
@@ -272,11 +272,6 @@ def removed(
         )
         for task_id, rows in receipts_by_task.items()
     }
-
-
-def raw(text: str | None) -> Raw:
-    """Wrap stored JSON text in `Raw`, using JSON null for None."""
-    return NULL if text is None else Raw(text.encode())
 
 
 def _by_task(rows: Iterable[Any]) -> dict[int, list[Any]]:

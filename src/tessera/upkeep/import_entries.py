@@ -77,7 +77,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
     for queue in sorted(batch.tasks.to_hold, key=lambda row: row.queue):
         tx.write("hold_queue", queue=queue.queue)
         if not queue.paused:
-            tx.event("queue_paused", queue.queue, key_id=caller.key_id)
+            caller.record(tx, "queue_paused", queue.queue)
     plan.write()
     runtime.reach("import_entries.written")
     conflicts = sorted(plan.conflicts.difference(request.conflicts))

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import partial
 
 from msgspec import UNSET
 
@@ -99,8 +98,7 @@ class Feeds:
                     updated_at=feed.updated_at,
                     read_head=feed.read_head,
                 )
-                data = json_text({"feed": name, "cursor": feed.last})
-                plan.then(partial(plan.tx.event, "feed_published", key_id=plan.caller.key_id, data=data))
+                plan.record("feed_published", feed=name, cursor=feed.last)
 
 
 def _conflict() -> Conflict:

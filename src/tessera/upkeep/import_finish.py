@@ -74,5 +74,5 @@ def _unpause(plan: Plan, queues: Sequence[QueueRow]) -> None:
     for queue in queues:
         plan.tx.write("open_held_queues", queue=queue.queue)
         if queue.paused in (0, HELD):  # it was not paused before the import
-            plan.tx.event("queue_resumed", queue.queue, key_id=plan.caller.key_id)
+            plan.caller.record(plan.tx, "queue_resumed", queue.queue)
             plan.tx.ready(queue.queue)

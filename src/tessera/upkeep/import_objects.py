@@ -6,10 +6,9 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from tessera.access import grants
-from tessera.core.canonical_json import json_text
 from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.text_sizes import check_text_size
 from tessera.files.rows import BlobRow, BucketRow, ObjectRow
@@ -63,8 +62,7 @@ class Objects:
         else:
             raise LeftOut("kept the store's existing description, which is different")
         self._buckets[name] = replace(stored, description=description)
-        data = json_text({"bucket": name})
-        plan.then(partial(plan.tx.event, "bucket_defined", key_id=plan.caller.key_id, data=data))
+        plan.record("bucket_defined", bucket=name)
         return True
 
     def take(self, entry: ObjectEntry) -> bool:
@@ -90,7 +88,7 @@ class Objects:
         if head and (row.version != head + 1 or entry.oldest):
             raise Conflict("the export's next version does not continue the store's object")
         self._new.setdefault(name, {})[row.version] = row
-        plan.add("import_object", bucket=entry.bucket, **asdict(row))
+        plan.add("import_object", row, bucket=entry.bucket)
         return True
 
     def _head(self, name: Name) -> int:
@@ -103,10 +101,7 @@ class Objects:
             if row is not None and row.version == version:
                 return row
         bucket = self._buckets[name[0]].bucket
-        stored: ObjectRow | None = self._plan.tx.one(
-            "object_version", bucket=bucket, key=name[1], version=version
-        )
-        return stored
+        return self._plan.tx.one("object_version", bucket=bucket, key=name[1], version=version)
 
     def close(self) -> None:
         """Plan the new heads, their entries in the search index, and the totals of the buckets."""

@@ -10,13 +10,12 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any, Final
 
-from msgspec import Raw
+from msgspec import Struct
+from msgspec.structs import asdict
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.core.canonical_json import canonical
 from tessera.core.errors import NotFound
-from tessera.core.models import NULL
 from tessera.core.timestamps import instant_us
 from tessera.queue import removed_tasks, tasks
 from tessera.queue.rows import QueueRow
@@ -92,13 +91,18 @@ class Plan:
         found = sorted(self._queues if names is None else self._queues.keys() & names)
         return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
 
-    def add(self, statement: str, /, **row: object) -> None:
-        """Add a row for a statement."""
-        self._rows[statement].append(SimpleNamespace(**row))
+    def add(self, statement: str, source: Struct | None = None, /, **values: object) -> None:
+        """Add a row for a statement. Parameters that are not among `values` are the fields of `source`."""
+        fields = {} if source is None else asdict(source)
+        self._rows[statement].append(SimpleNamespace(**fields | values))
 
     def then(self, step: Callable[[], object]) -> None:
         """Add a step that runs after all rows have been written."""
         self._steps.append(step)
+
+    def record(self, event: str, queue: int | None = None, /, **data: object) -> None:
+        """Add an event, which is recorded after all rows have been written."""
+        self.then(lambda: self.caller.record(self.tx, event, queue, **data))
 
     def relatives(self, task_id: str) -> Relatives:
         """Return the changes to a task's relatives, for the caller to add to."""
@@ -154,11 +158,6 @@ class Plan:
             self.tx.save_any("import_missing_inputs", rows)
         for step in self._steps:
             step()
-
-
-def text_or_none(document: Raw, field: str, bytes_max: int) -> str | None:
-    """Return a document as canonical JSON, or None if it is null."""
-    return None if bytes(document) == bytes(NULL) else canonical(document, field, bytes_max)
 
 
 def instant(text: str, field: str) -> int:

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from msgspec.structs import asdict
-
 from tessera.access import grants
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.limits import RECORD_BYTES_MAX
@@ -53,7 +51,7 @@ class Records:
             raise LeftOut("the store has an earlier version, and the export has none that continues it")
         if not head:
             self._plan.count_removed("records", row.store, row.version - 1)
-        self._plan.add("insert_record", **asdict(row))
+        self._plan.add("insert_record", row)
         self._latest[name] = row
         self._stored[*name, row.version] = identity
         return True
@@ -63,15 +61,15 @@ class Records:
         plan = self._plan
         for (store, key), row in self._latest.items():
             if (read := self._read.get((store, key))) is None:
-                plan.add("insert_record_head", store=store, key=key, version=row.version)
+                plan.add("insert_record_head", row)
             else:
-                plan.add("move_record_head", store=store, key=key, version=row.version, read_version=read)
+                plan.add("move_record_head", row, read_version=read)
             plan.then(partial(index.index_record, plan.tx, row))
 
 
 def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
     """Plan a dead task's tombstone record. `words`, from the task's brief, make it searchable."""
     row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
-    plan.add("insert_record", **asdict(row))
-    plan.add("insert_record_head", store=row.store, key=row.key, version=row.version)
+    plan.add("insert_record", row)
+    plan.add("insert_record_head", row)
     plan.then(partial(index.index_record, plan.tx, row, words))

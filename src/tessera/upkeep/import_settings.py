@@ -8,14 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from msgspec.structs import asdict
-
 from tessera.core import text_sizes
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.limits import BRIEF_BYTES_MAX, INSTRUCTIONS_BYTES_MAX
 from tessera.limits import queue_limits
 from tessera.limits.queue_limits import Pause
-from tessera.queue import briefs, unique_tasks
 from tessera.queue.enqueue import queue_for
 from tessera.retention.rows import CostRow
 from tessera.schedules import due_slots, slots
@@ -85,15 +82,13 @@ class Settings:
         text_sizes.check_text_size(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
         plan.add(
             "insert_instructions",
+            entry,
             queue=queue,
             kind=kind,
-            version=entry.version,
-            text=entry.text,
-            key_id=entry.key_id,
             now=instant_or_none(entry.created_at, "created_at") or plan.tx.now,
         )
         self._instructions[queue, kind] = entry.text
-        self._log("instructions_set", queue, kind=entry.kind, version=entry.version)
+        plan.record("instructions_set", queue, kind=entry.kind, version=entry.version)
         return True
 
     def _take_pause(self, entry: PauseEntry) -> bool:
@@ -110,9 +105,7 @@ class Settings:
     def _take_schedule(self, entry: ScheduleEntry) -> bool:
         plan = self._plan
         task = canonical(entry.task, "task", BRIEF_BYTES_MAX)
-        spec = due_slots.spec_of(task)
-        briefs.accepted(spec.brief, "task.brief")
-        unique_tasks.validate_uniqueness(spec)
+        spec = due_slots.validated_spec(task)
         row = ScheduleRow(
             name=entry.name,
             revision=0,
@@ -133,9 +126,9 @@ class Settings:
             if _definition(stored) != _definition(row):
                 raise LeftOut("kept the store's existing schedule of this name, which is different")
             return False
-        plan.add("save_schedule", **asdict(row))
+        plan.add("save_schedule", row)
         self._schedules[row.name] = row
-        self._log("schedule_defined", row.queue, schedule=row.name)
+        plan.record("schedule_defined", row.queue, schedule=row.name)
         return True
 
     def _take_cost(self, entry: CostEntry) -> bool:
@@ -145,13 +138,9 @@ class Settings:
             if stored != row:
                 raise LeftOut("kept the store's existing costs for this day, which are different")
             return False
-        self._plan.add("keep_removed_cost", **asdict(row))
+        self._plan.add("keep_removed_cost", row)
         self._costs[key] = row
         return True
-
-    def _log(self, event: str, queue: int, **data: object) -> None:
-        plan = self._plan
-        plan.then(partial(plan.tx.event, event, queue, key_id=plan.caller.key_id, data=json_text(data)))
 
 
 def _definition(row: ScheduleRow) -> tuple[object, ...]:

@@ -16,6 +16,7 @@ from tessera.core.limits import (
     RECORD_BYTES_MAX,
     USAGE_BYTES_MAX,
 )
+from tessera.core.models import optional_document
 from tessera.core.names import EFFECT_RANK
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
 from tessera.queue import briefs, removed_tasks, stored_results
@@ -32,7 +33,7 @@ from tessera.upkeep.entries import (
     ResultEntry,
     TaskPart,
 )
-from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, day, instant, instant_or_none, text_or_none
+from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, day, instant, instant_or_none
 from tessera.upkeep.import_records import add_tombstone
 from tessera.upkeep.import_tasks import OTHER_TASK, OUTDATED, ImportedTask, Tasks
 from tessera.upkeep.rows import StoredPart
@@ -186,17 +187,7 @@ class TaskParts:
         self._key_hashes.add(key_hash)
         self._tokens[task_id, token] = entry.sha256
         self._plan.add(
-            "import_result",
-            task_id=task_id,
-            idempotency_key=key,
-            fencing_token=token,
-            worker=entry.worker,
-            ok=int(entry.ok),
-            output=output,
-            error=error,
-            sha256=entry.sha256,
-            submitted_at=at,
-            state=state,
+            "import_result", entry, ok=int(entry.ok), output=output, error=error, submitted_at=at, state=state
         )
         return True
 
@@ -207,9 +198,7 @@ class TaskParts:
             raise LeftOut(OUTDATED)
         self._plan.add(
             "import_input",
-            task_id=entry.task_id,
-            park=entry.park,
-            key_id=entry.key_id,
+            entry,
             input=canonical(entry.input, "input", INPUT_BYTES_MAX),
             resumed_at=instant(entry.resumed_at, "resumed_at"),
         )
@@ -221,19 +210,11 @@ class TaskParts:
             "question",
             "import_question",
             entry.question_id,
-            entry.task_id,
-            question_id=entry.question_id,
+            entry,
             queue=queue,
-            park=entry.park,
-            fencing_token=entry.fencing_token,
-            worker=entry.worker,
-            key_id=entry.key_id,
-            text=entry.text,
             asked_at=instant(entry.asked_at, "asked_at"),
-            answer_schema=text_or_none(entry.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX),
+            answer_schema=optional_document(entry.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX),
             answer=_answer(entry),
-            answered_by=entry.answered_by,
-            answer_key=entry.answer_key,
             answered_at=instant_or_none(entry.answered_at, "answered_at"),
         )
 
@@ -242,12 +223,8 @@ class TaskParts:
             "note",
             "import_note",
             entry.note_id,
-            entry.task_id,
-            note_id=entry.note_id,
+            entry,
             queue=queue,
-            worker=entry.worker,
-            key_id=entry.key_id,
-            text=entry.text,
             created_at=instant(entry.created_at, "created_at"),
         )
 
@@ -256,30 +233,24 @@ class TaskParts:
             "job",
             "import_job",
             entry.job_id,
-            entry.task_id,
-            job_id=entry.job_id,
+            entry,
             worker=entry.worker or None,
-            fencing_token=entry.fencing_token,
-            key_id=entry.key_id,
-            model=entry.model,
-            status=entry.status,
             usage=canonical(entry.usage, "usage", USAGE_BYTES_MAX),
-            cost_usd=entry.cost_usd,
             created_at=instant(entry.created_at, "created_at"),
             updated_at=instant(entry.updated_at, "updated_at"),
         )
 
-    def _add_named(self, kind: str, statement: str, name: str, task_id: str | None, **row: Any) -> bool:
+    def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
         """Add a row that has an id of its own. Return False if the same task already has it."""
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
         if (found := self._named.get((kind, name))) is not None:
-            if found[0] != task_id:
+            if found[0] != entry.task_id:
                 raise LeftOut(f"another {kind} has this id")
             if int(found[1]) < changed_at:
                 raise LeftOut(f"the store has an earlier state of this {kind}, which was kept")
             return False
-        self._named[kind, name] = task_id, str(changed_at)
-        self._plan.add(statement, task_id=task_id, **row)
+        self._named[kind, name] = entry.task_id, str(changed_at)
+        self._plan.add(statement, entry, **row)
         return True
 
     def _edit(self, entry: EditEntry) -> bool:
@@ -288,23 +259,17 @@ class TaskParts:
             return False
         if entry.number != self._edits[task_id] + 1:
             raise LeftOut(_DIVERGED)
-        brief = text_or_none(entry.brief, "brief", BRIEF_BYTES_MAX)
+        brief = optional_document(entry.brief, "brief", BRIEF_BYTES_MAX)
         if brief is not None and briefs.digest(brief) != entry.sha256:
             raise LeftOut("its brief does not match its hash")
         self._plan.add(
             "import_edit",
-            task_id=task_id,
-            change_id=entry.change_id,
-            key_id=entry.key_id,
+            entry,
             edited_at=instant(entry.edited_at, "edited_at"),
             queue=self._plan.queue(entry.queue).queue,
-            priority=entry.priority,
             not_before=instant_or_none(entry.not_before, "not_before"),
             cancel_at=instant_or_none(entry.cancel_at, "cancel_at"),
-            sha256=entry.sha256,
             brief=brief,
-            title=entry.title,
-            attempts=entry.attempts,
         )
         self._edits[task_id] += 1
         self._changes.add((task_id, entry.change_id))
@@ -318,5 +283,5 @@ def _answer(entry: QuestionEntry) -> str | None:
     any other question, null is a valid answer.
     """
     if entry.answered_at is None or entry.park is not None:
-        return text_or_none(entry.answer, "answer", INPUT_BYTES_MAX)
+        return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)
     return canonical(entry.answer, "answer", INPUT_BYTES_MAX)

@@ -14,9 +14,8 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from tessera.access import grants
-from tessera.core.canonical_json import json_text
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, INPUT_SCHEMA_BYTES_MAX, SECOND_US, TRIGGER_CHARS_MAX
-from tessera.core.models import NULL
+from tessera.core.models import NULL, optional_document
 from tessera.core.names import EFFECT_RANK
 from tessera.core.states import (
     CANCELLED,
@@ -33,9 +32,9 @@ from tessera.core.states import (
 from tessera.limits import resources, task_groups
 from tessera.queue import briefs, failures, removed_tasks, tasks, titles, unique_tasks
 from tessera.queue.rows import KeyHolder, QueueRow, TaskRow
-from tessera.recall import plain_text
-from tessera.upkeep.entries import Entry, RecordEntry, TaskEntry, references
-from tessera.upkeep.import_plan import HELD, Conflict, LeftOut, Plan, instant, instant_or_none, text_or_none
+from tessera.recall import index
+from tessera.upkeep.entries import Entry, RecordEntry, TaskEntry, TaskProgress, references
+from tessera.upkeep.import_plan import HELD, Conflict, LeftOut, Plan, instant, instant_or_none
 from tessera.upkeep.import_records import add_tombstone
 
 OTHER_TASK: Final = "another task has this id"
@@ -106,12 +105,12 @@ class Tasks:
         grants.require_task_access(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
         brief = briefs.accepted(entry.brief, "brief")
-        schema = text_or_none(entry.input_schema, "input_schema", INPUT_SCHEMA_BYTES_MAX)
+        schema = optional_document(entry.input_schema, "input_schema", INPUT_SCHEMA_BYTES_MAX)
         later = {other: instant(at, "later") for other, at in (entry.later or {}).items()}
         row = self._row(entry, queue)
-        progress = _progress(entry, row)
+        progress = _progress(entry)
 
-        plan.add("import_task", **asdict(row))
+        plan.add("import_task", row)
         sha256, title = briefs.digest(brief), titles.of_task(entry.title, brief)
         plan.add(
             "insert_brief",
@@ -129,7 +128,8 @@ class Tasks:
             value = failures.tombstone(
                 queue, task_id, row.kind, sha256, row.failures, row.last_error, row.updated_at
             )
-            add_tombstone(plan, task_id, value, row.updated_at, _first_words(brief))
+            words = index.brief_words(brief.encode()[:TRIGGER_CHARS_MAX])
+            add_tombstone(plan, task_id, value, row.updated_at, words)
         lost = self._report_missing_links(entry, is_new=True)
         if entry.missing_inputs or (lost and row.state in (DEAD, CANCELLED)):
             plan.mark_incomplete(task_id, row.queue)
@@ -286,13 +286,8 @@ class Tasks:
         for entry in entries:
             if entry.unique_key is not None:
                 keys.setdefault(entry.queue, set()).add(entry.unique_key)
-        return {
-            (queue.queue, row.unique_key): row
-            for queue in self._plan.covered(list(keys))
-            for row in self._tx.all(
-                "key_holders", queue=queue.queue, keys=json_text(sorted(keys[queue.name]))
-            )
-        }
+        queues = self._plan.covered(list(keys))
+        return unique_tasks.holders_of(self._tx, {queue.queue: keys[queue.name] for queue in queues})
 
     def _take_key(self, entry: TaskEntry, row: ImportedTask) -> None:
         if entry.unique_key is None:
@@ -334,31 +329,14 @@ def _after_end(entry: TaskEntry) -> int | None:
     return None if entry.unique_seconds is None else round(entry.unique_seconds * SECOND_US)
 
 
-def _progress(entry: TaskEntry, row: ImportedTask) -> dict[str, object] | None:
-    checkpoint = text_or_none(entry.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
-    if progress := entry.progress:
-        return dict(
-            fencing_token=progress.fencing_token,
-            line=progress.line,
-            fraction=progress.fraction,
-            told_at=instant_or_none(progress.reported_at, "progress.reported_at"),
-            checkpoint=checkpoint,
-            saved_at=instant_or_none(progress.saved_at, "progress.saved_at"),
-        )
-    if checkpoint is None:
+def _progress(entry: TaskEntry) -> dict[str, object] | None:
+    """Return the values of a task's progress row, or None if it has neither progress nor a checkpoint."""
+    checkpoint = optional_document(entry.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
+    if not entry.progress and checkpoint is None:
         return None
-    return dict(
-        fencing_token=entry.fencing_token,
-        line=None,
-        fraction=None,
-        told_at=None,
+    progress = entry.progress or TaskProgress(entry.fencing_token, None, None, None, entry.updated_at)
+    return asdict(progress) | dict(
+        told_at=instant_or_none(progress.reported_at, "progress.reported_at"),
         checkpoint=checkpoint,
-        saved_at=row.updated_at,
+        saved_at=instant_or_none(progress.saved_at, "progress.saved_at"),
     )
-
-
-def _first_words(brief: str) -> str:
-    """Return the words from a brief that make the task's tombstone searchable."""
-    beginning = brief.encode()[:TRIGGER_CHARS_MAX]
-    found = plain_text.of_bytes(beginning, len(beginning) < TRIGGER_CHARS_MAX, "application/json", "")
-    return f"{found.title} {found.text}"

@@ -20,7 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.recall import index
 from tessera.storage.transfer_tables import SMALL_TABLES, Row, Source, Table, Target, tables
 from tessera.upkeep.models import Moved, Verified
-from tessera.upkeep.verify import verification_error, verify
+from tessera.upkeep.verify import require_sound, verify
 
 
 def move(
@@ -46,8 +46,7 @@ def move(
         raise Unavailable(f"the stores differ in {difference}: run the migration again", definite=True)
     runtime.reach("move.compared")
     verified: Verified = target.look(verify, on_progress)
-    if not (verified.ok or unsound):
-        raise verification_error(verified, "the store was not migrated because it failed verification")
+    require_sound(verified, "the store was not migrated because it failed verification", unsound=unsound)
     runtime.reach("move.verified")
     target.finish()
     runtime.reach("move.finished")

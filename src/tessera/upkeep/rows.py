@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tessera.core.rows import Row
+from tessera.records.rows import RecordRow
 
 
 class ProblemRow(Row, frozen=True):
@@ -177,14 +178,9 @@ class ExportedJob(Row, frozen=True):
     worker: str | None
 
 
-class ExportedRecord(Row, frozen=True):
+class ExportedRecord(RecordRow, frozen=True):
     """A version of a record."""
 
-    store: str
-    key: str
-    version: int
-    value: str
-    created_at: int
     is_oldest: int  # 1 if the previous version does not exist
 
 

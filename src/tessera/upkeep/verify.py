@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Any
 
 from tessera.core.canonical_json import receipt_hash
@@ -37,7 +38,7 @@ def verify(
     The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check. `roots` are saved signed roots that
     the receipts of removed tasks must still match.
     """
-    report = _Report(on_progress)
+    report = _Report(tx, on_progress)
     report.check("pages", 1, _check_database(tx))
     try:
         _check_contents(tx, report, roots)
@@ -54,10 +55,12 @@ def verify(
     )
 
 
-def verification_error(verified: Verified, summary: str) -> Unavailable:
-    """Return the error for an operation that was aborted by a failed verification, with the first finding."""
-    first = verified.findings[0]
-    return Unavailable(f"{summary}: {first.thing} {first.says} (use --unsound to override)", definite=True)
+def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
+    """Raise `Unavailable` with the first finding if verification failed, unless `unsound` is set."""
+    if not (verified.ok or unsound):
+        first = verified.findings[0]
+        detail = f"{summary}: {first.thing} {first.says} (use --unsound to override)"
+        raise Unavailable(detail, definite=True)
 
 
 def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> None:
@@ -65,34 +68,28 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     sizes: Sizes = tx.one("sizes_to_check")
     restores: list[RestoredAt] = tx.all("restores", restored=EVENT_NUMBER["store_restored"])
     audit = Audit(sizes.events_removed, {restore.seq: restore.last_seq for restore in restores})
-    report.check("references", sizes.tasks, _query_problems(tx, "references_wrong"))
+    report.query("references", sizes.tasks, "references_wrong")
     report.check("briefs", sizes.tasks, _check_briefs(tx, report))
     report.check("receipts", sizes.results, _check_receipts(tx, report, audit))
-    report.check("receipts", sizes.results, _query_problems(tx, "results_twice"))
-    report.check("leases", sizes.leases, _query_problems(tx, "leases_wrong"))
-    report.check("leases", sizes.leases, _query_problems(tx, "uses_wrong"))
-    report.check("waits", sizes.tasks, _query_problems(tx, "waits_wrong"))
-    report.check("waits", sizes.tasks, _query_problems(tx, "groups_wrong"))
-    report.check("waits", sizes.tasks, _query_problems(tx, "waiting_wrong"))
-    report.check("waits", sizes.tasks, _query_problems(tx, "relatives_wrong"))
+    report.query("receipts", sizes.results, "results_twice")
+    report.query("leases", sizes.leases, "leases_wrong", "uses_wrong")
+    report.query("waits", sizes.tasks, "waits_wrong", "groups_wrong", "waiting_wrong", "relatives_wrong")
     report.check("counts", sizes.queues, _check_counts(tx))
     report.check("events", sizes.events, _check_events(tx, report, audit))
     report.check("tasks", sizes.tasks, _check_tasks(tx, report, audit))
-    report.check("records", sizes.records, _query_problems(tx, "record_chains_wrong"))
+    report.query("records", sizes.records, "record_chains_wrong")
     report.check("tombstones", sizes.records, _check_tombstones(tx))
-    report.check("documents", sizes.records, _query_problems(tx, "documents_wrong"))
+    report.query("documents", sizes.records, "documents_wrong")
     files: BlobSizes = tx.one("blob_sizes_to_check")
     report.check("blobs", files.blobs, _check_blobs(tx, report))
-    report.check("blobs", files.blobs, _query_problems(tx, "chunks_wrong"))
-    report.check("objects", files.objects, _query_problems(tx, "object_chains_wrong"))
-    report.check("buckets", files.buckets, _query_problems(tx, "buckets_wrong"))
+    report.query("blobs", files.blobs, "chunks_wrong")
+    report.query("objects", files.objects, "object_chains_wrong")
+    report.query("buckets", files.buckets, "buckets_wrong")
     report.check("nouns", sizes.records + files.objects, _check_search_index(tx))
-    report.check(
-        "feeds", files.feeds, _query_problems(tx, "feeds_wrong", restored=EVENT_NUMBER["store_restored"])
-    )
-    report.check("topics", files.topics, _query_problems(tx, "topics_wrong"))
+    report.query("feeds", files.feeds, "feeds_wrong", restored=EVENT_NUMBER["store_restored"])
+    report.query("topics", files.topics, "topics_wrong")
     report.check("removed", sizes.removed, receipt_check.problems(tx, roots, report.advance))
-    report.check("removed", sizes.removed, _query_problems(tx, "removed_keys_wrong"))
+    report.query("removed", sizes.removed, "removed_keys_wrong")
 
 
 def _check_database(tx: Transaction) -> Iterator[Problem]:
@@ -107,7 +104,8 @@ def _check_database(tx: Transaction) -> Iterator[Problem]:
 class _Report:
     """Collector for the totals and findings of all checks. It also reports progress."""
 
-    def __init__(self, on_progress: ProgressCallback) -> None:
+    def __init__(self, tx: Transaction, on_progress: ProgressCallback) -> None:
+        self._tx = tx
         self._on_progress = on_progress
         self._current = ("", 0)
         self.checks: dict[str, Check] = {}
@@ -128,6 +126,11 @@ class _Report:
         self.checks[name] = Check(name, max(size, previous.looked_at), previous.wrong)
         self._on_progress(name, size, size)
 
+    def query(self, name: str, size: int, *statements: str, **params: object) -> None:
+        """Record the problems that the SQL statements of one check find."""
+        for statement in statements:
+            self.check(name, size, _query_problems(self._tx, statement, **params))
+
     def advance(self, looked_at: int) -> None:
         """Report how many items the current check has covered."""
         self._on_progress(self._current[0], looked_at, self._current[1])
@@ -145,18 +148,13 @@ def _query_problems(tx: Transaction, name: str, **params: object) -> Iterable[Pr
     return ((row.thing, row.says) for row in tx.all(name, **params))
 
 
-def _all_rows(
-    tx: Transaction, report: _Report, name: str, key: str, limit: int, first: object = -(1 << 63)
-) -> Iterator[Any]:
-    """Yield every row of a statement that is paginated by `key`. `first` must sort before all keys."""
-    for page in _pages(tx, report, name, key, limit, first):
-        yield from page
-
-
 def _pages(
     tx: Transaction, report: _Report, name: str, key: str, limit: int, first: object = -(1 << 63)
 ) -> Iterator[list[Any]]:
-    """Yield each page of a statement that is paginated by `key`, and report progress."""
+    """Yield each page of a statement that is paginated by `key`, and report progress.
+
+    `first` must sort before all keys.
+    """
     after, seen = first, 0
     while rows := tx.all(name, after=after, limit=limit):
         yield rows
@@ -166,7 +164,7 @@ def _pages(
 
 def _check_briefs(tx: Transaction, report: _Report) -> Iterator[Problem]:
     row: BriefToCheck
-    for row in _all_rows(tx, report, "briefs_page", "serial", VERIFY_BYTES_PAGE):
+    for row in chain.from_iterable(_pages(tx, report, "briefs_page", "serial", VERIFY_BYTES_PAGE)):
         if row.brief is None:
             yield f"task {row.task_id}", "has no brief"
         elif (actual := hashlib.sha256(row.brief).hexdigest()) != row.sha256:
@@ -227,7 +225,7 @@ def _check_counts(tx: Transaction) -> Iterator[Problem]:
 
 def _check_blobs(tx: Transaction, report: _Report) -> Iterator[Problem]:
     row: BlobRow
-    for row in _all_rows(tx, report, "blobs_to_check", "sha256", VERIFY_BYTES_PAGE, ""):
+    for row in chain.from_iterable(_pages(tx, report, "blobs_to_check", "sha256", VERIFY_BYTES_PAGE, "")):
         if not intact(tx, row):
             yield f"blob {row.sha256}", f"does not match its hash or its size of {row.size} bytes"
 
@@ -258,5 +256,5 @@ def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
 
 
 def _check_tasks(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:
-    for row in _all_rows(tx, report, "tasks_to_check", "serial", VERIFY_ROWS_PAGE):
+    for row in chain.from_iterable(_pages(tx, report, "tasks_to_check", "serial", VERIFY_ROWS_PAGE)):
         yield from audit.task(row)
