@@ -59,7 +59,7 @@ CALLS: dict[str, Call] = {
     "handover": lambda key, queue, task: key.handover(task),
     "note": lambda key, queue, task: key.note("text", task),
     "notes": lambda key, queue, task: key.notes(queue=queue),
-    "call": lambda key, queue, task: key.call(task, 1, "why"),
+    "ask": lambda key, queue, task: key.ask(task, 1, "why"),
     "questions": lambda key, queue, task: key.questions(task),
     "instructions": lambda key, queue, task: key.instructions(queue),
     "claim_next": lambda key, queue, task: key.claim_next(queue, "agt_ann", "once"),

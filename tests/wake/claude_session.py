@@ -35,7 +35,9 @@ def main() -> None:
             "status": "idle",
         }
         (home / "sessions").mkdir(exist_ok=True)
-        (home / "sessions" / f"{os.getpid()}.json").write_text(json.dumps(session))
+        staged = home / f"{os.getpid()}.tmp"  # tests read the session file as soon as it exists
+        staged.write_text(json.dumps(session))
+        staged.rename(home / "sessions" / f"{os.getpid()}.json")
         while True:
             connection, _ = listening.accept()
             with connection, connection.makefile("rb") as lines:

@@ -190,7 +190,7 @@ def test_a_hook_acknowledges_for_its_session(
         daemon.send("k")
     daemon.env["CLAUDE_CONFIG_DIR"] = str(elsewhere)
     payload = {"hook_event_name": "SessionStart", "session_id": "far"}
-    daemon.run("hook", "claude", received=json.dumps(payload))
+    daemon.run("hook", "claude", given=json.dumps(payload))
     sent = daemon.send("k")
     daemon.until_state(sent["message_id"], "awaiting_ack")
     payload = {
@@ -198,7 +198,7 @@ def test_a_hook_acknowledges_for_its_session(
         "session_id": "far",
         "prompt": f"[Tessera wake {sent['message_id']} from x]",
     }
-    daemon.run("hook", "claude", received=json.dumps(payload))
+    daemon.run("hook", "claude", given=json.dumps(payload))
     assert daemon.message(sent["message_id"])["ack_source"] == "hook"
 
 
