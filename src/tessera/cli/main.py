@@ -145,9 +145,6 @@ class CommandError(click.ClickException):
 class Commands(Table):
     """The top-level group."""
 
-    def __init__(self, **attributes: Any) -> None:
-        super().__init__(COMMANDS, **attributes)
-
     def main(self, *args: Any, **options: Any) -> Any:
         """Run a command, or respond to a shell's completion request."""
         if "_TESSERA_COMPLETE" in os.environ:
@@ -219,6 +216,7 @@ class Commands(Table):
 
 @click.group(
     cls=Commands,
+    headings=COMMANDS,
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
     epilog="\b\nAll commands: tessera help --all    Details and examples: tessera help COMMAND\n"
     "Run coding agents on a git repository: tessera init, then tessera up",

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
+from tessera.core.names import ALL
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -47,8 +48,6 @@ def issue(store: Tessera, emit: Any, **body: Any) -> None:
 
 def _warn_about_unknown_queues(store: Tessera, queues: list[str]) -> None:
     """Warn about granted queues that do not exist. This is allowed, but is usually a typo."""
-    from tessera.core.names import ALL
-
     known = {ALL, *(queue.name for queue in store.queues())}
     for name in queues:
         if name not in known:

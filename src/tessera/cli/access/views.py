@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
-
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 
 
+@view
 def grant(response: models.KeyGrant) -> Renderable:
     """Render one API key as a table."""
     return keys(models.Keys([response], next=None))
 
 
+@view
 def keys(response: models.Keys) -> Renderable:
     """Render API keys as a table."""
     rows = (
@@ -35,19 +34,13 @@ def keys(response: models.Keys) -> Renderable:
     return text_layout.table(columns, rows, none="No API keys. Create one: tessera keys issue --name NAME")
 
 
+@view
 def issued(response: models.IssuedKey) -> Renderable:
     """Render a new key's secret on its own line, followed by its permissions."""
     return Group(Text(response.key, "bold"), grant(response.grant))
 
 
+@view
 def approval(response: models.Approval) -> Renderable:
     """Render an approval token on its own line, followed by its expiry time."""
     return Group(Text(response.approval, "bold"), Text(f"Valid for one key until {response.expires_at}."))
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.KeyGrant: grant,
-    models.Keys: keys,
-    models.IssuedKey: issued,
-    models.Approval: approval,
-}

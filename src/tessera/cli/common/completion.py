@@ -17,22 +17,13 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 
-def queues(ctx: click.Context, prefix: str) -> list[CompletionItem]:
-    """Suggest the queue names that start with `prefix`."""
-    return _suggestions(ctx, prefix, _queues)
-
-
-def tasks(ctx: click.Context, prefix: str) -> list[CompletionItem]:
-    """Suggest recent task ids that start with `prefix`, with each task's state and title."""
-    return _suggestions(ctx, prefix, _tasks)
-
-
-def _queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
+def queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
+    """Return the queue names, without descriptions."""
     return [(queue.name, None) for queue in store.queues_page(limit=PAGE_MAX).queues]
 
 
-def _tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
-    """Return the newest page of tasks that contains an id starting with `prefix`."""
+def tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
+    """Return the ids, states and titles on the newest page of tasks with an id that starts with `prefix`."""
     page = store.find_tasks(limit=PAGE_MAX)
     for _ in range(TASKS_SCANNED_MAX // PAGE_MAX - 1):
         if page.next is None or any(task.task_id.startswith(prefix) for task in page.tasks):
@@ -41,12 +32,10 @@ def _tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
     return [(task.task_id, f"{task.state}: {task.title}") for task in page.tasks]
 
 
-def _suggestions(
+def suggestions(
     ctx: click.Context, prefix: str, names: Callable[[Tessera, str], Iterable[tuple[str, str | None]]]
 ) -> list[CompletionItem]:
-    """Return the matching suggestions. Errors yield none, since a message would interrupt the user's
-    typing.
-    """
+    """Return the names that start with `prefix`. Ignore errors, which would interrupt the user's typing."""
     from tessera.cli.common.options import opened, read_key
 
     key_file = ctx.params.get("key_file")

@@ -132,7 +132,7 @@ def complete_queues(ctx: click.Context, _param: click.Parameter, prefix: str) ->
     """Return shell completions for a queue name."""
     from tessera.cli.common import completion
 
-    return completion.queues(ctx, prefix)
+    return completion.suggestions(ctx, prefix, completion.queues)
 
 
 def takes_url(body: Body) -> Body:
@@ -170,15 +170,18 @@ def default_store_path(path: str) -> str:
     return path
 
 
-def prints(body: Body) -> Body:
-    """Add `--json`, and pass the command a function that prints a result as JSON or for people."""
+def json_option(emit_json: Body, emit_text: Body) -> Callable[[Body], Body]:
+    """Return a decorator that adds `--json`, and passes the command one of the two functions as `emit`."""
 
-    @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
-    @functools.wraps(body)
-    def command(*args: Any, as_json: bool, **options: Any) -> None:
-        body(*args, emit=_emit_json if as_json else _emit, **options)
+    def add(body: Body) -> Body:
+        @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
+        @functools.wraps(body)
+        def command(*args: Any, as_json: bool, **options: Any) -> None:
+            body(*args, emit=emit_json if as_json else emit_text, **options)
 
-    return command
+        return command
+
+    return add
 
 
 def wants_json() -> bool:
@@ -202,6 +205,10 @@ def _emit(result: object, wire: object = None) -> None:
     from tessera.cli.common.render import show
 
     show(result)
+
+
+# Passes `emit(result, wire=None)`, which prints the result's view. With `--json`, it prints `wire` if given.
+prints = json_option(_emit_json, _emit)
 
 
 class Document(click.ParamType[Any]):
@@ -360,7 +367,7 @@ class TaskId(click.types.StringParamType):
         """Return the recent task ids that start with `incomplete`."""
         from tessera.cli.common import completion
 
-        return completion.tasks(ctx, incomplete)
+        return completion.suggestions(ctx, incomplete, completion.tasks)
 
 
 class State(click.Choice[str]):
@@ -393,6 +400,8 @@ EFFECT: Final = click.Choice(EFFECT_CLASSES)
 
 queue = click.argument("queue", shell_complete=complete_queues)
 queues = click.argument("queues", metavar="QUEUE...", nargs=-1, required=True, shell_complete=complete_queues)
+version = click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
+key_prefix = click.option("--prefix", default="", help="Only keys that start with this text (no wildcards).")
 task = click.argument("task_id", metavar="TASK", type=TASK_ID)
 queue_filter = click.option(
     "--queue", metavar="QUEUE", shell_complete=complete_queues, help="Only this queue."
@@ -434,23 +443,23 @@ kinds = click.option(
 )
 
 
+def expected_version(noun: str) -> Callable[[Body], Body]:
+    """Return a decorator that adds `--expected-version` to a command that writes a `noun`."""
+    text = f"The {noun}'s current version. Omit it to create a new {noun}."
+    return click.option("--expected-version", type=int, metavar="N", help=text)
+
+
 def paged(of: str, cursor: str, most: int = PAGE_MAX) -> Callable[[Body], Body]:
     """Return a decorator that adds `--limit` and `--after`. A `cursor` of "N" makes `--after` an integer."""
     number: dict[str, Any] = {"type": int, "default": 0} if cursor == "N" else {}
 
-    def add(body: Body) -> Body:
-        after = click.option("--after", metavar=cursor, help=f"Start after this {of}.", **number)
-        limit = click.option(
-            "--limit",
-            type=int,
-            metavar="N",
-            default=PAGE_DEFAULT,
-            show_default=True,
-            help=f"Page size, at most {most}.",
-        )
-        return limit(after(body))
-
-    return add
+    limit_help = f"Page size, at most {most}."
+    return combined(
+        click.option(
+            "--limit", type=int, metavar="N", default=PAGE_DEFAULT, show_default=True, help=limit_help
+        ),
+        click.option("--after", metavar=cursor, help=f"Start after this {of}.", **number),
+    )
 
 
 # The options that set the permissions of an API key.

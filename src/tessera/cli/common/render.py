@@ -55,7 +55,7 @@ def view(result: object) -> Renderable:
             continue
         feature, _, rest = module.partition(".")
         for views in (rest if feature == "cli" else _VIEW_MODULES[feature]).split():
-            if found := import_module(f"tessera.cli.{views}").VIEWS.get(kind):
-                shown: Renderable = found(result)
-                return shown
+            import_module(f"tessera.cli.{views}")  # registers the module's views
+            if kind in text_layout.VIEWS:
+                return text_layout.VIEWS[kind](result)
     raise TypeError(f"no view for {type(result).__name__}")

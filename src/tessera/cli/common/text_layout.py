@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from collections.abc import Callable, Iterable, Sequence
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 import msgspec
 
@@ -28,10 +29,8 @@ STYLES: Final = {
 NATURAL_WIDTH: Final = 10_000
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 LONG_TEXT: Final = 60  # characters of a document shown in a table cell
-_FORCE_TERMINAL: Final = (
-    "FORCE_COLOR",
-    "TTY_COMPATIBLE",
-)  # variables that make rich treat a pipe as a terminal
+# Variables that make rich treat a pipe as a terminal.
+_FORCE_TERMINAL: Final = ("FORCE_COLOR", "TTY_COMPATIBLE")
 
 
 class Renderable(Protocol):
@@ -42,6 +41,17 @@ class Renderable(Protocol):
 
     def drawn(self) -> RenderableType:
         """Return the content as a rich renderable."""
+
+
+View = TypeVar("View", bound=Callable[[Any], Renderable])
+VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {}
+
+
+def view(render: View) -> View:
+    """Register a function as the view of the result type that its parameter is annotated with."""
+    annotation = next(iter(render.__annotations__.values()))
+    VIEWS[attrgetter(annotation)(sys.modules[render.__module__])] = render
+    return render
 
 
 class Text:
@@ -177,9 +187,8 @@ def write(content: Renderable) -> None:
 def is_simple(text: str) -> bool:
     """Return True if rich would write the text unchanged: it has no very long lines or control characters."""
     lines = text.split("\n")
-    return (
-        "".join(lines).isprintable() and max(map(len, lines)) <= NATURAL_WIDTH // 2
-    )  # a character is up to two cells wide
+    longest = NATURAL_WIDTH // 2  # a character is up to two cells wide
+    return "".join(lines).isprintable() and max(map(len, lines)) <= longest
 
 
 def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Renderable:

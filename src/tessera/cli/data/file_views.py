@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from collections.abc import Iterable
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Renderable, Text
+from tessera.cli.common.text_layout import Renderable, Text, view
 
 
+@view
 def blob(response: models.Blob) -> Renderable:
     """Render only a blob's hash, for use in shell scripts."""
     return Text(response.sha256)
 
 
+@view
 def content(response: models.Content) -> Renderable:
     """Render a summary of a finished download."""
     part = (
@@ -25,11 +26,13 @@ def content(response: models.Content) -> Renderable:
     return Text(f"wrote {response.length:,} bytes{part}, verified against {response.sha256}")
 
 
+@view
 def bucket(response: models.BucketInfo) -> Renderable:
     """Render one bucket as a table."""
     return buckets(models.Buckets([response], next=None))
 
 
+@view
 def buckets(response: models.Buckets) -> Renderable:
     """Render buckets as a table."""
     rows = (
@@ -39,16 +42,19 @@ def buckets(response: models.Buckets) -> Renderable:
     return text_layout.table("bucket, objects, bytes, created, description", rows, none="No buckets.")
 
 
+@view
 def version(response: models.ObjectMeta) -> Renderable:
     """Render one object version as a table."""
     return _versions([response])
 
 
+@view
 def objects(response: models.Objects) -> Renderable:
     """Render objects as a table."""
     return _versions(response.objects)
 
 
+@view
 def versions(response: models.Versions) -> Renderable:
     """Render an object's versions as a table."""
     return _versions(response.versions)
@@ -67,14 +73,3 @@ def _versions(metas: Iterable[models.ObjectMeta]) -> Renderable:
         for meta in metas
     )
     return text_layout.table("key, version, bytes, type, stored, sha256", rows, none="No objects found.")
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.Blob: blob,
-    models.Content: content,
-    models.BucketInfo: bucket,
-    models.Buckets: buckets,
-    models.ObjectMeta: version,
-    models.Objects: objects,
-    models.Versions: versions,
-}

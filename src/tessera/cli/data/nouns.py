@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
@@ -51,8 +52,6 @@ def search(store: Tessera, emit: Any, query: str, among: str | None, bucket: str
       tessera nouns search "rotate signing keys" --bucket nouns
       tessera nouns search -- --lease-seconds
     """
-    from tessera import models
-
     emit(models.Nouns(store.search_nouns(query, among, bucket, limit=limit)))
 
 
@@ -79,7 +78,7 @@ def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
 @click.option(
     "--length", type=int, default=4096, show_default=True, help="Number of bytes to read (up to 65536)."
 )
-@click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
+@options.version
 @home
 @options.prints
 @options.takes_store

@@ -13,7 +13,6 @@ if TYPE_CHECKING:
 
 bucket = click.argument("bucket")
 key = click.argument("key")
-version = click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
 
 
 @click.group()
@@ -72,12 +71,7 @@ def objects() -> None:
 @bucket
 @key
 @byte_streams.source
-@click.option(
-    "--expected-version",
-    type=int,
-    metavar="N",
-    help="The object's current version. Omit it to create a new object.",
-)
+@options.expected_version("object")
 @click.option(
     "--content-type", metavar="TYPE", help="The file's media type. Default: application/octet-stream."
 )
@@ -103,7 +97,7 @@ def put(store: Tessera, emit: Any, bucket: str, key: str, file: BinaryIO, **fiel
 @objects.command()
 @bucket
 @key
-@version
+@options.version
 @byte_streams.part
 @byte_streams.target
 @options.prints
@@ -128,7 +122,7 @@ def get(
 @objects.command()
 @bucket
 @key
-@version
+@options.version
 @options.prints
 @options.takes_store
 def show(store: Tessera, emit: Any, bucket: str, key: str, version: int | None) -> None:
@@ -143,7 +137,7 @@ def show(store: Tessera, emit: Any, bucket: str, key: str, version: int | None) 
 
 @objects.command("list")
 @bucket
-@click.option("--prefix", default="", help="Only keys that start with this text (no wildcards).")
+@options.key_prefix
 @options.paged("key", "KEY")
 @options.prints
 @options.takes_store

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
-
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.safe_text import visible
 
 
+@view
 def nouns(response: models.Nouns) -> Renderable:
     """Render search results, each with its summary below it."""
     if not response.nouns:
@@ -18,6 +16,7 @@ def nouns(response: models.Nouns) -> Renderable:
     return Group(*(_search_result(result) for result in response.nouns))
 
 
+@view
 def noun(response: models.Noun) -> Renderable:
     """Render a record's or object's metadata and recent versions."""
     facts: dict[str, str | None] = {
@@ -39,11 +38,13 @@ def noun(response: models.Noun) -> Renderable:
     )
 
 
+@view
 def text(response: models.NounText) -> Renderable:
     """Render only the text, with control characters escaped."""
     return Text(visible(response.text))
 
 
+@view
 def recalled(response: models.Recalled) -> Renderable:
     """Render matching reflexes and similar dead tasks, with their similarity scores."""
     steps = (
@@ -67,11 +68,3 @@ def _search_result(result: models.NounScent) -> Renderable:
         (f"  {home}  {result.score:.2f}  {visible(result.title)}  ({result.size:,} bytes)", ""),
     )
     return Group(head, Text("\n".join(f"    {line}" for line in visible(result.summary).splitlines())))
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.Nouns: nouns,
-    models.Noun: noun,
-    models.NounText: text,
-    models.Recalled: recalled,
-}

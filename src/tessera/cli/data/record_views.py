@@ -2,35 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from collections.abc import Iterable
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Renderable, Text
+from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.core.canonical_json import strict_json
 
 
+@view
 def record(response: models.RecordVersion) -> Renderable:
     """Render only a record's JSON value, for use in pipes."""
     return Text(strict_json(response.value).decode())
 
 
+@view
 def written(response: models.Written) -> Renderable:
     """Render newly written record versions as a table."""
     return _versions(response.records)
 
 
+@view
 def records(response: models.Records) -> Renderable:
     """Render records as a table."""
     return _versions(response.records)
 
 
+@view
 def history(response: models.History) -> Renderable:
     """Render a record's versions as a table."""
     return _versions(response.versions)
 
 
+@view
 def stores(response: models.Stores) -> Renderable:
     """Render record store names, one per line."""
     return Text(
@@ -38,23 +42,27 @@ def stores(response: models.Stores) -> Renderable:
     )
 
 
+@view
 def published(response: models.Published) -> Renderable:
     """Render only a published item's cursor, for use in shell scripts."""
     return Text(str(response.cursor))
 
 
+@view
 def feeds(response: models.Feeds) -> Renderable:
     """Render feeds as a table."""
     rows = ((feed.feed, feed.head, text_layout.moment(feed.updated_at)) for feed in response.feeds)
     return text_layout.table("feed, head, published", rows, none="No feeds.")
 
 
+@view
 def item(response: models.FeedItem) -> Renderable:
     """Render one feed item as a line, for `--follow`."""
     published_at = text_layout.moment(response.published_at)
     return Text(f"{response.cursor}  {published_at}  {text_layout.short(response.payload)}")
 
 
+@view
 def page(response: models.FeedPage) -> Renderable:
     """Render a page of feed items as a table."""
     rows = (
@@ -77,16 +85,3 @@ def _versions(versions: Iterable[models.RecordVersion]) -> Renderable:
         for record in versions
     )
     return text_layout.table("store, key, version, written, value", rows, none="No records found.")
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.RecordVersion: record,
-    models.Written: written,
-    models.Records: records,
-    models.History: history,
-    models.Stores: stores,
-    models.Published: published,
-    models.Feeds: feeds,
-    models.FeedItem: item,
-    models.FeedPage: page,
-}

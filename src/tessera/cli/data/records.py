@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 from tessera.core.limits import WRITES_PER_BATCH_MAX
 
@@ -31,12 +32,7 @@ def records() -> None:
 @store_name
 @key
 @click.argument("value", type=options.Document())
-@click.option(
-    "--expected-version",
-    type=int,
-    metavar="N",
-    help="The record's current version. Omit it to create a new record.",
-)
+@options.expected_version("record")
 @options.prints
 @options.makes_store
 def put(store: Tessera, emit: Any, name: str, key: str, value: Any, expected_version: int | None) -> None:
@@ -49,8 +45,6 @@ def put(store: Tessera, emit: Any, name: str, key: str, value: Any, expected_ver
       tessera records put facts capital '{"is": "Paris"}'
       tessera records put facts capital @capital.json --expected-version 1
     """
-    from tessera import models
-
     written = store.put_record(name, key, value, expected_version)
     emit(models.Written([written]), wire=written)
 
@@ -69,15 +63,13 @@ def put_batch(store: Tessera, emit: Any, writes: list[Any]) -> None:
     Example:
       tessera records put-batch writes.jsonl
     """
-    from tessera import models
-
     emit(models.Written(store.put_records(writes)))
 
 
 @records.command()
 @store_name
 @key
-@click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
+@options.version
 @options.prints
 @options.takes_store
 def get(store: Tessera, emit: Any, name: str, key: str, version: int | None) -> None:
@@ -109,7 +101,7 @@ def history(store: Tessera, emit: Any, name: str, key: str, limit: int, after: i
 
 @records.command("list")
 @store_name
-@click.option("--prefix", default="", help="Only keys that start with this text (no wildcards).")
+@options.key_prefix
 @options.paged("key", "KEY")
 @options.prints
 @options.takes_store

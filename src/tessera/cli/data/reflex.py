@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.common import options
+from tessera.core.errors import InvalidRequest
 from tessera.core.names import REFLEXES
 
 if TYPE_CHECKING:
@@ -28,12 +29,7 @@ def reflex() -> None:
 @click.argument("key")
 @click.argument("trigger")
 @click.argument("step", type=options.Document())
-@click.option(
-    "--expected-version",
-    type=int,
-    metavar="N",
-    help="The reflex's current version. Omit it to create a new reflex.",
-)
+@options.expected_version("reflex")
 @options.prints
 @options.makes_store
 def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected_version: int | None) -> None:
@@ -45,7 +41,6 @@ def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected
     Example:
       tessera reflex learn rotate-keys "rotate the signing keys" '{"run": "make rotate"}'
     """
-    from tessera.core.errors import InvalidRequest
     from tessera.recall.index_words import phrases
 
     if not phrases(trigger):

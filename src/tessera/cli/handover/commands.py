@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
@@ -202,6 +203,4 @@ def show_instructions(store: Tessera, emit: Any, queue: str) -> None:
     Example:
       tessera instructions show review
     """
-    from tessera import models
-
     emit(models.QueueInstructions(store.instructions(queue)))

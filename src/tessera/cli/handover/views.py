@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Mapping
-from typing import Any, Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.canonical_json import json_text
 from tessera.core.safe_text import visible
 from tessera.queue.input_schema import template
 
 
+@view
 def _note(answer: models.Note) -> Renderable:
     return _notes(models.Notes([answer], next=None))
 
 
+@view
 def _notes(answer: models.Notes) -> Renderable:
     rows = (
         (note.note_id, text_layout.moment(note.created_at), note.worker or note.key_id, note.text)
@@ -26,6 +26,7 @@ def _notes(answer: models.Notes) -> Renderable:
     return text_layout.table("note, created, by, text", rows, none="No notes.")
 
 
+@view
 def _question(answer: models.Question) -> Renderable:
     waits = "not answered yet" + ("; the park has timed out" if answer.timed_out else "")
     facts = {
@@ -50,6 +51,7 @@ def _by(who: str | None, at: str | None) -> str | None:
     return None if at is None else f"{text_layout.moment(at)} by {who or 'the owner'}"
 
 
+@view
 def _questions(answer: models.Questions) -> Renderable:
     rows = (
         (
@@ -68,11 +70,13 @@ def _questions(answer: models.Questions) -> Renderable:
     )
 
 
+@view
 def _instructions(answer: models.Instructions) -> Renderable:
     title = f"{answer.queue}, {answer.kind or 'every kind'}, version {answer.version}"
     return Group(Text(title, "bold"), Text(visible(answer.text or "(removed)")))
 
 
+@view
 def _queue_instructions(answer: models.QueueInstructions) -> Renderable:
     return (
         Group(*map(_instructions, answer.instructions)) if answer.instructions else Text("No instructions.")
@@ -102,11 +106,13 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
     }
 
 
+@view
 def _handover(answer: models.Handover) -> Renderable:
     found = facts(answer)
     return text_layout.Facts(answer.title, found if any(found.values()) else {"notes": "nothing yet"}, "")
 
 
+@view
 def _overview(answer: models.Overview) -> Renderable:
     rows = (
         (
@@ -135,15 +141,3 @@ def progress_text(progress: models.Progress) -> str:
     """Format progress as a percentage followed by its message."""
     share = None if progress.fraction is None else f"{progress.fraction:.0%}"
     return " ".join(filter(None, (share, progress.line)))
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.Note: _note,
-    models.Notes: _notes,
-    models.Question: _question,
-    models.Questions: _questions,
-    models.Instructions: _instructions,
-    models.QueueInstructions: _queue_instructions,
-    models.Handover: _handover,
-    models.Overview: _overview,
-}

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 from tessera.core.errors import TesseraError
 
@@ -47,16 +48,7 @@ PARTS: Final = (
 @options.prints
 @options.takes_store
 def claim(
-    store: Tessera,
-    emit: Any,
-    queues: tuple[str, ...],
-    worker: str,
-    kinds: tuple[str, ...],
-    effect_classes: tuple[str, ...],
-    limit: int | None,
-    wait_seconds: float,
-    idempotency_key: str | None,
-    handover: bool,
+    store: Tessera, emit: Any, queues: tuple[str, ...], worker: str, limit: int | None, **request: Any
 ) -> None:
     """Lease the next task from one or more queues.
 
@@ -69,15 +61,7 @@ def claim(
       tessera claim builds --worker w1 --kind compile --wait 20 --json
       tessera claim builds tests --worker w1 --limit 10
     """
-    from tessera import models
-
-    request: dict[str, Any] = {
-        "kinds": kinds or None,
-        "effect_classes": effect_classes or None,
-        "idempotency_key": idempotency_key,
-        "wait_seconds": wait_seconds,
-        "handover": handover,
-    }
+    request = options.given(**request)
     response: models.Lease | models.Leases | models.Empty
     if limit is None:
         response = store.claim_or_wait(queues, worker, **request)
@@ -216,8 +200,6 @@ def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children:
     Example:
       tessera split t_0198c2 1 '[{"brief": {"part": 1}}, {"brief": {"part": 2}, "after": [0]}]'
     """
-    from tessera import models
-
     if not isinstance(children, list):
         raise click.BadParameter("not a JSON list", param_hint="'CHILDREN'")
     emit(models.Children(store.split(task_id, fencing_token, children)))

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from tessera import models
     from tessera.library import Tessera
 
-_CLAIM_OPTIONS = [
+_claim_options = options.combined(
     click.option(
         "--agent", "agent_id", required=True, metavar="AGENT", help="The agent that claims the task."
     ),
@@ -34,13 +34,7 @@ _CLAIM_OPTIONS = [
         type=options.WHOLE_SECONDS,
         help="Lease duration in seconds (1 to 3600). Default: the role's setting.",
     ),
-]
-
-
-def _claim_options(body: options.Body) -> options.Body:
-    for option in reversed(_CLAIM_OPTIONS):
-        body = option(body)
-    return body
+)
 
 
 @click.command()

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
@@ -227,6 +228,4 @@ def define_task(store: Tessera, emit: Any, queue: str, **spec: Any) -> None:
     Example:
       tessera lite task define drafts --workspace ws_acme --role role_writer --title Letter --brief "Write it"
     """
-    from tessera import models
-
     emit(models.Enqueued(store.define_lite_task(queue_id=queue, **options.given(**spec))))

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
-
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.safe_text import visible
 
 NO_WORKSPACES = "No workspaces. Create one: tessera lite workspace define WS --name LABEL"
 
 
+@view
 def workspace(response: models.Workspace) -> Renderable:
     """Render one workspace as a table."""
     return workspaces(models.Workspaces([response], next=None))
 
 
+@view
 def workspaces(response: models.Workspaces) -> Renderable:
     """Render workspaces as a table."""
     rows = (
@@ -27,6 +26,7 @@ def workspaces(response: models.Workspaces) -> Renderable:
     return text_layout.table("workspace, name, created", rows, none=NO_WORKSPACES)
 
 
+@view
 def workspace_view(response: models.WorkspaceView) -> Renderable:
     """Render a workspace with its roles, queues and agents."""
     return Group(
@@ -37,21 +37,25 @@ def workspace_view(response: models.WorkspaceView) -> Renderable:
     )
 
 
+@view
 def role(response: models.Role) -> Renderable:
     """Render one role as a table."""
     return _roles([response])
 
 
+@view
 def queue(response: models.WorkspaceQueue) -> Renderable:
     """Render a queue's assignment to a workspace as a table."""
     return text_layout.table("queue, workspace", [(response.queue_id, response.workspace_id)], none="")
 
 
+@view
 def agent(response: models.Agent) -> Renderable:
     """Render one agent as a table."""
     return _agents([response])
 
 
+@view
 def claimed(response: models.Claimed) -> Renderable:
     """Render a claimed task with its lease, its proof and the command to submit its result."""
     facts: dict[str, str | None] = {
@@ -66,23 +70,27 @@ def claimed(response: models.Claimed) -> Renderable:
     return text_layout.Facts(f"{response.task_id}: claimed", facts, "leased")
 
 
+@view
 def no_tasks(response: models.NoTasks) -> Renderable:
     """Report that no task is available, and when to retry."""
     hint = _retry_hint(response.retry_after_seconds)
     return Text(f"No tasks for {response.agent_id} in {response.queue_id}. {hint}")
 
 
+@view
 def missed(response: models.Missed) -> Renderable:
     """Report that the requested task could not be claimed, and when to retry."""
     return Text(f"{response.task_id} is not available. {_retry_hint(response.retry_after_seconds)}")
 
 
+@view
 def rejected(response: models.Rejected) -> Renderable:
     """Report why a claim was rejected, and whether a retry could succeed."""
     advice = "A retry may succeed." if response.retryable else "Retrying will not help."
     return Text(f"Rejected: {response.reason}. {advice}")
 
 
+@view
 def claims(response: models.Claims) -> Renderable:
     """Render claims as a table."""
     rows = (
@@ -104,12 +112,14 @@ def claims(response: models.Claims) -> Renderable:
     return text_layout.table(columns, rows, none="No claims found.")
 
 
+@view
 def recovered(response: models.Recovered) -> Renderable:
     """Render the number of recovered claims by outcome."""
     ended = f"{response.claimed} claimed, {response.missed} missed, {response.void} void"
     return Text(f"{ended}; {response.verified} proofs verified")
 
 
+@view
 def topics_verified(response: models.TopicsVerified) -> Renderable:
     """Render a verdict for each topic, followed by the first problem in each."""
     rows = (
@@ -142,11 +152,13 @@ def topics_verified(response: models.TopicsVerified) -> Renderable:
     return Group(table, *problems, *unread)
 
 
+@view
 def secret(response: models.WorkspaceSecret) -> Renderable:
     """Render only the secret, so that the output can be redirected to a file."""
     return Text(response.secret)
 
 
+@view
 def made_topic(response: models.MadeTopic) -> Renderable:
     """Render a new topic's id and the command that uses it."""
     topic_id = response.topic_id
@@ -180,22 +192,3 @@ def _log_position(proof: models.Proof | None) -> str | None:
 
 def _retry_hint(seconds: int) -> str:
     return f"Try again in {seconds} s."
-
-
-VIEWS: Final[dict[type[models.Model], Callable[..., Renderable]]] = {
-    models.Workspace: workspace,
-    models.Workspaces: workspaces,
-    models.WorkspaceView: workspace_view,
-    models.Role: role,
-    models.WorkspaceQueue: queue,
-    models.Agent: agent,
-    models.Claimed: claimed,
-    models.NoTasks: no_tasks,
-    models.Missed: missed,
-    models.Rejected: rejected,
-    models.Claims: claims,
-    models.Recovered: recovered,
-    models.TopicsVerified: topics_verified,
-    models.MadeTopic: made_topic,
-    models.WorkspaceSecret: secret,
-}

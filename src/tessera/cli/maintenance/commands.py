@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
+import tessera
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
@@ -38,7 +39,6 @@ def progress() -> Iterator[ProgressCallback]:
 @contextmanager
 def _existing(url: str) -> Iterator[Tessera]:
     """Open an existing store. Never create one."""
-    import tessera
     from tessera.app import existing
 
     existing(url)
@@ -112,8 +112,6 @@ def restore(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     Example:
       tessera restore nightly.db --store ./tessera.db
     """
-    import tessera
-
     with progress() as on_progress:
         restored = tessera.restore(file, url, force=force, unsound=unsound, tell=on_progress)
     emit(restored)
@@ -134,7 +132,6 @@ def new_epoch(url: str, emit: Any, yes: bool) -> None:
     Example:
       tessera new-epoch --store postgresql://tessera@db.example.com/tessera
     """
-    import tessera
     from tessera.app import existing
 
     existing(url)
@@ -156,8 +153,6 @@ def doctor(url: str, emit: Any) -> None:
     Example:
       tessera doctor
     """
-    import tessera
-
     diagnosis = tessera.doctor(url)
     emit(diagnosis)
     if not diagnosis.ok:

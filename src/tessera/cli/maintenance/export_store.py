@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, BinaryIO
 
@@ -97,7 +96,7 @@ def import_(store: Tessera, emit: Any, file: BinaryIO) -> None:
 def _lines(file: BinaryIO, on_progress: ProgressCallback) -> Iterator[dict[str, Any]]:
     """Parse each line as JSON. Blank lines become empty objects, to keep line numbers in errors correct."""
     try:
-        size = _size(file)
+        size = byte_streams.size_of(file) or 0
         reader = TextReader(file)
         for number, line in enumerate(reader.lines(), 1):
             on_progress(f"line {number:,}", reader.bytes_read, max(size, reader.bytes_read))
@@ -109,11 +108,3 @@ def _lines(file: BinaryIO, on_progress: ProgressCallback) -> Iterator[dict[str, 
                 raise click.ClickException(f"line {number} is not a JSON object: {error}") from error
     except ValueError as error:
         raise click.ClickException(f"cannot read the export: {error}") from error
-
-
-def _size(file: BinaryIO) -> int:
-    """Return the size of a file, or 0 if it is a pipe."""
-    try:
-        return os.fstat(file.fileno()).st_size
-    except OSError:
-        return 0

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+import tessera
 from tessera.cli.common import options
 from tessera.cli.maintenance.commands import progress
 
@@ -32,8 +33,6 @@ def migrate_store(emit: Any, source: str, target: str, unsound: bool) -> None:
     Example:
       tessera migrate-store ./tessera.db postgresql://tessera@db.example.com/tessera
     """
-    import tessera
-
     # Silence psycopg's log messages about lost connections. The command's own error reports them.
     logging.getLogger("psycopg").addHandler(logging.NullHandler())
     try:

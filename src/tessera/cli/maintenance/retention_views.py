@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final
-
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.safe_text import visible
 
 
+@view
 def retention(response: models.Retention) -> Renderable:
     """Show a table of retention periods and the number of receipts in the signed tree."""
     rows = ((period.what, period.name, _days(period.days), period.removed) for period in response.terms)
@@ -27,23 +25,27 @@ def retention(response: models.Retention) -> Renderable:
     return Group(table, Text(summary))
 
 
+@view
 def term(response: models.Term) -> Renderable:
     """Show one retention period."""
     period = "forever" if response.days is None else f"for {_days(response.days)}"
     return Text(visible(f"{response.what} of {response.name} are kept {period}."))
 
 
+@view
 def expired(response: models.Expired) -> Renderable:
     """Show how much a retention period would remove."""
     oldest = "" if response.oldest_at is None else f" (oldest: {text_layout.moment(response.oldest_at)})"
     return Text(visible(f"{response.number:,} {response.what} of {response.name} would be removed{oldest}."))
 
 
+@view
 def removed(response: models.Removed) -> Renderable:
     """Show how many items were removed."""
     return Text(f"{response.removed:,} removed.")
 
 
+@view
 def removed_task(response: models.RemovedTaskView) -> Renderable:
     """Show a removed task and a table of its receipts."""
     rows = (
@@ -56,12 +58,3 @@ def removed_task(response: models.RemovedTaskView) -> Renderable:
 
 def _days(days: float | None) -> str:
     return "forever" if days is None else f"{days:g} days"
-
-
-VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {
-    models.Retention: retention,
-    models.Term: term,
-    models.Expired: expired,
-    models.Removed: removed,
-    models.RemovedTaskView: removed_task,
-}

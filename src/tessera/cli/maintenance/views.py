@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.safe_text import visible
 
 LEVELS: Final = {"fine": "green", "note": "yellow", "act": "bold red"}
@@ -17,6 +16,7 @@ REPAIR_HINT: Final = (
 )
 
 
+@view
 def verified(response: models.Verified) -> Renderable:
     """Show a table of the checks, followed by their findings."""
     rows = ((check.name, check.looked_at, check.wrong) for check in response.checks)
@@ -29,6 +29,7 @@ def verified(response: models.Verified) -> Renderable:
     return Group(table, Text("The store FAILED verification:", "bold red"), *lines, Text(REPAIR_HINT))
 
 
+@view
 def backed_up(response: models.BackedUp) -> Renderable:
     """Show the backup's path, size and last event."""
     extent = (
@@ -45,6 +46,7 @@ def _verdict(result: models.Verified) -> str:
     return "verified" if result.ok else "FAILED verification (run `tessera verify` for details)"
 
 
+@view
 def restored(response: models.Restored) -> Renderable:
     """Show what a restore changed and what the user should check next."""
     instant = response.epoch.last_event_at or "the store's creation"
@@ -64,6 +66,7 @@ def restored(response: models.Restored) -> Renderable:
     return Text(visible("\n".join(lines)))
 
 
+@view
 def epoch(response: models.Epoch) -> Renderable:
     """Show what a new epoch invalidated."""
     return Text(visible("\n".join(_epoch_lines(response))))
@@ -78,6 +81,7 @@ def _epoch_lines(epoch: models.Epoch) -> list[str]:
     ]
 
 
+@view
 def moved(response: models.Moved) -> Renderable:
     """Show the result of a migration and the next step."""
     lines = [
@@ -89,6 +93,7 @@ def moved(response: models.Moved) -> Renderable:
     return Text(visible("\n".join(lines)))
 
 
+@view
 def imported(response: models.Imported) -> Renderable:
     """Show the import's totals and the reason for each skipped entry."""
     lines = [f"{response.imported} imported, {response.known} already present."]
@@ -96,6 +101,7 @@ def imported(response: models.Imported) -> Renderable:
     return Text(visible("\n".join(lines)))
 
 
+@view
 def diagnosis(response: models.Diagnosis) -> Renderable:
     """Show one line per check, with the suggested fix under each problem."""
     lines = []
@@ -115,14 +121,3 @@ def diagnosis(response: models.Diagnosis) -> Renderable:
     else:
         summary = "No action is needed."
     return Group(*lines, Text(summary, "green" if response.ok else "bold red"))
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.Verified: verified,
-    models.BackedUp: backed_up,
-    models.Restored: restored,
-    models.Epoch: epoch,
-    models.Moved: moved,
-    models.Imported: imported,
-    models.Diagnosis: diagnosis,
-}

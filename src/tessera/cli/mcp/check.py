@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import tessera
 from tessera.core.errors import TesseraError, Unauthorized, Unavailable
 
 
 def find_problem(url: str, key: str | None) -> str | None:
     """Describe the problem with the store or the API key and how to fix it, or return None if both work."""
-    import tessera
     from tessera.app import existing
     from tessera.core.store_urls import is_service
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any, Final
 
@@ -66,8 +67,6 @@ def install(
       tessera mcp install codex --remove
       tessera mcp install claude --skill
     """
-    import os
-
     from tessera.cli.common.agent_files import change
     from tessera.cli.leases.guide import change_skill
     from tessera.cli.mcp import config_files

@@ -123,15 +123,15 @@ def _without_table(text: str, name: str) -> str:
     table.
     """
     ours = re.compile(rf'\s*\[\s*{_TABLE}\s*\.\s*"?{re.escape(name)}"?\s*[.\]]')
-    kept, cutting, was_cut = [], False, False
+    kept, cutting = [], False
     for line in text.splitlines(keepends=True):
         if line.lstrip().startswith("["):
             cutting = bool(ours.match(line))
-            was_cut = was_cut or cutting
+
         if not cutting:
             kept.append(line)
     text = "".join(kept)
-    return re.sub(r"\r?\n\Z", "", text) if cutting and was_cut else text
+    return re.sub(r"\r?\n\Z", "", text) if cutting else text
 
 
 def _table(name: str, entry: Entry) -> str:

@@ -11,6 +11,7 @@ import logging
 import sys
 from typing import TYPE_CHECKING, Any, Protocol
 
+import tessera
 from tessera.core.errors import TesseraError
 from tessera.core.store_urls import is_service
 from tessera.mcp import stdio, tool_server
@@ -67,8 +68,6 @@ class _Service:
     """A backend for a service. Cancelling a call disconnects, and the service releases what it claimed."""
 
     def __init__(self, url: str, key: str | None) -> None:
-        import tessera
-
         self._client = tessera.AsyncClient(url, key)
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
@@ -87,8 +86,6 @@ class _Local:
     """
 
     def __init__(self, url: str, key: str | None) -> None:
-        import tessera
-
         self._store = tessera.open(url, key=key)
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.message import options
+from tessera.core.errors import NotFound
 
 if TYPE_CHECKING:
     from tessera.messages import Mail
@@ -119,7 +120,6 @@ def _check_recipient(mail: Mail, sender: str, to: str) -> None:
     An empty list would wrongly suggest that nothing was sent to that agent. For an unknown id the empty list
     is correct, so only warn.
     """
-    from tessera.core.errors import NotFound
     from tessera.messages.errors import AmbiguousAgent
 
     ids = {subject.agent.known_id for subject in mail.agents().subjects}

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 import click
 from click.core import ParameterSource
 
-from tessera.cli.common.options import Instant
+from tessera.cli.common.options import Body, Instant, json_option
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import MESSAGE_BODY_BYTES_MAX
 from tessera.core.safe_text import visible
@@ -20,7 +19,7 @@ from tessera.core.text_decoding import NotText, TooLong, read
 if TYPE_CHECKING:
     from tessera.messages import AgentId
 
-Body = Callable[..., None]
+
 since = click.option(
     "--since",
     type=Instant(any_integer=True),
@@ -68,25 +67,18 @@ def takes_catalog(command: Body) -> Body:
     return wrapped
 
 
-def prints(command: Body) -> Body:
-    """Add `--json` and pass the command `say(result, text)`, which prints in the selected format."""
-
-    @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
-    @functools.wraps(command)
-    def wrapped(*args: Any, as_json: bool, **options: Any) -> None:
-        command(*args, emit=_say_json if as_json else _say_text, **options)
-
-    return wrapped
-
-
-def _say_json(result: object, _text: str) -> None:
+def _print_json(result: object, _text: str) -> None:
     import msgspec
 
     click.echo(msgspec.json.encode(result))
 
 
-def _say_text(_result: object, text: str) -> None:
+def _print_text(_result: object, text: str) -> None:
     click.echo(visible(text))
+
+
+# Passes `emit(result, text)`, which prints the text, or the result with `--json`.
+prints = json_option(_print_json, _print_text)
 
 
 def _default_catalog() -> str:

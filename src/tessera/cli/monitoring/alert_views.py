@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.limits import SECOND_US
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
@@ -59,6 +58,7 @@ def shown(rules: Rules) -> RulesShown:
     )
 
 
+@view
 def alerts(response: models.Alerts) -> Renderable:
     """Show a table of open alerts."""
     rows = (
@@ -75,6 +75,7 @@ def alerts(response: models.Alerts) -> Renderable:
     return text_layout.table("alert, since, title, messages", rows, none="No alerts.")
 
 
+@view
 def alert(response: models.Alert) -> Renderable:
     """Show the details of one alert."""
     facts = {
@@ -85,6 +86,7 @@ def alert(response: models.Alert) -> Renderable:
     return text_layout.Facts(response.title, facts, "")
 
 
+@view
 def rules(response: RulesShown) -> Renderable:
     """Show a table of rules and a table of channels."""
     from tessera.alerts.rules_file import NEVER
@@ -115,15 +117,8 @@ def duration(seconds: float) -> str:
     return text or "0s"
 
 
+@view
 def trials(response: Trials) -> Renderable:
     """Show a table of test message results."""
     rows = ((trial.channel, trial.to, trial.says or "delivered") for trial in response.trials)
     return text_layout.table("channel, destination, test message", rows, none="")
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.Alert: alert,
-    models.Alerts: alerts,
-    RulesShown: rules,
-    Trials: trials,
-}

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 from tessera.core.limits import EVENTS_PAGE_MAX
 
 if TYPE_CHECKING:
-    from tessera import models
     from tessera.library import Tessera
 
 POLL_SECONDS: Final = 0.2  # between polls of `events --follow`
@@ -75,8 +76,6 @@ def events(store: Tessera, emit: Any, after: int, limit: int, follow: bool) -> N
     Example:
       tessera events --after 1200 --follow --json
     """
-    from tessera import models
-
     if not follow:
         emit(models.Events(store.events(after, limit)))
         return
@@ -112,8 +111,6 @@ def reap(store: Tessera, emit: Any) -> None:
     Example:
       tessera reap
     """
-    from tessera import models
-
     emit(models.Reaped(store.reap()))
 
 
@@ -127,8 +124,6 @@ def workers(store: Tessera, emit: Any) -> None:
     Example:
       tessera workers
     """
-    from tessera import models
-
     emit(models.Workers(workers=store.workers(), whole=True, next=None))
 
 
@@ -161,8 +156,6 @@ def costs(
 
 def _local_day(time: str) -> tuple[str, str]:
     """Return the start and the end of the local day that contains `time`."""
-    from datetime import datetime, timedelta
-
     day = datetime.fromisoformat(time).astimezone().date()
     start, end = (options.TIMESTAMP(str(day + timedelta(days))) for days in (0, 1))
     return str(start), str(end)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import platform
 from collections import Counter
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, structs
 
-from tessera.cli.common.text_layout import STYLES, Group, Renderable, Table, Text, duration
+from tessera.cli.common.text_layout import STYLES, Group, Renderable, Table, Text, duration, view
 from tessera.cli.handover.views import answer_command
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
@@ -279,6 +279,7 @@ def _dollars(amount: float | None) -> str:
     return f"{amount:.2f}" if amount else ""
 
 
+@view
 def _status(dashboard: Dashboard) -> Renderable:
     """Lay out `tessera status`. Each type of problem is limited separately, so that none hides another."""
     parts: list[Renderable] = [Text(dashboard.headline), Text(), Text("Needs attention", "bold")]
@@ -296,6 +297,3 @@ def _status(dashboard: Dashboard) -> Renderable:
     if max(0, *seen.values(), *(len(section.rows) for section in dashboard.sections[1:])) > STATUS_ROWS_MAX:
         parts += [Text(), Text(f"Only the first {STATUS_ROWS_MAX} of each are shown. See more: tessera top")]
     return Group(*parts)
-
-
-VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {Dashboard: _status}

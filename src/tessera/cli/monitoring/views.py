@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.safe_text import visible
 
 STATES: Final = ", ".join(models.QueueCounts.__struct_fields__)
 
 
+@view
 def _reaped(answer: models.Reaped) -> Renderable:
     return Text(f"{answer.reaped} processed.")
 
 
+@view
 def _counts(answer: models.Counts) -> Renderable:
     recount = answer.recount if isinstance(answer.recount, dict) else {}
     rows: list[tuple[object, ...]] = []
@@ -33,6 +34,7 @@ def _counts(answer: models.Counts) -> Renderable:
     return Group(table, _verdict(answer.agree, "The recount agrees.", "The recount DISAGREES."))
 
 
+@view
 def _health(answer: models.Health) -> Renderable:
     rows = (
         (
@@ -55,6 +57,7 @@ def _health(answer: models.Health) -> Renderable:
     return Group(verdict, facts, table)
 
 
+@view
 def _events(answer: models.Events) -> Renderable:
     rows = (
         (
@@ -74,6 +77,7 @@ def _events(answer: models.Events) -> Renderable:
     return text_layout.table(columns, rows, none="No new events.")
 
 
+@view
 def _event(answer: models.Event) -> Renderable:
     token = "" if answer.fencing_token is None else f"token {answer.fencing_token}"
     words = (
@@ -92,12 +96,3 @@ def _event(answer: models.Event) -> Renderable:
 
 def _verdict(good: bool, yes: str, no: str) -> Text:
     return Text(yes, "green") if good else Text(no, "bold red")
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.Reaped: _reaped,
-    models.Counts: _counts,
-    models.Health: _health,
-    models.Events: _events,
-    models.Event: _event,
-}

@@ -22,6 +22,7 @@ SETTINGS: Final = {
 }
 
 
+queue_name = click.argument("name", shell_complete=options.complete_queues)
 settings = options.combined(
     *(
         click.option(
@@ -45,7 +46,7 @@ def queues() -> None:
 
 
 @queues.command()
-@click.argument("name", shell_complete=options.complete_queues)
+@queue_name
 @settings
 @click.option("--paused/--no-paused", default=None, help="Pause or resume the queue.")
 @options.prints
@@ -77,7 +78,7 @@ def list_(store: Tessera, emit: Any, **page: Any) -> None:
 
 
 @queues.command()
-@click.argument("name", shell_complete=options.complete_queues)
+@queue_name
 @options.prints
 @options.takes_store
 def backlog(store: Tessera, emit: Any, name: str) -> None:
@@ -91,7 +92,7 @@ def backlog(store: Tessera, emit: Any, name: str) -> None:
 
 
 @queues.command()
-@click.argument("name", shell_complete=options.complete_queues)
+@queue_name
 @options.prints
 @options.takes_store
 def pause(store: Tessera, emit: Any, name: str) -> None:
@@ -109,7 +110,7 @@ def pause(store: Tessera, emit: Any, name: str) -> None:
 
 
 @queues.command()
-@click.argument("name", shell_complete=options.complete_queues)
+@queue_name
 @options.prints
 @options.takes_store
 def resume(store: Tessera, emit: Any, name: str) -> None:

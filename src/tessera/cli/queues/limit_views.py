@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final
-
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.limits import HELD_BACK_COUNTED_MAX
 from tessera.core.safe_text import visible
 
@@ -17,6 +14,7 @@ def _subject(limit: models.QueueLimit | models.InUse | models.PausedStarts) -> s
     return limit.resource or (f"kind {limit.kind}" if limit.kind else "the queue")
 
 
+@view
 def _limit(answer: models.QueueLimit) -> Renderable:
     if answer.at_once is answer.per_minute is None:
         return Text(visible(f"{answer.queue}: no limit for {_subject(answer)}."))
@@ -31,6 +29,7 @@ def held_back(count: int) -> str:
     return f"{least}{count} ready {'task is' if count == 1 else 'tasks are'} held back"
 
 
+@view
 def _limits(answer: models.Limits) -> Renderable:
     limits = ((_subject(limit), limit.at_once, limit.per_minute) for limit in answer.limits)
     used = (
@@ -55,15 +54,9 @@ def _limits(answer: models.Limits) -> Renderable:
     )
 
 
+@view
 def _paused(answer: models.PausedStarts) -> Renderable:
     if answer.paused_until is None:
         return Text(visible(f"{answer.queue}: {_subject(answer)} is not paused."))
     until = text_layout.moment(answer.paused_until)
     return Text(visible(f"{answer.queue}: {_subject(answer)} is paused until {until}."))
-
-
-VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {
-    models.QueueLimit: _limit,
-    models.Limits: _limits,
-    models.PausedStarts: _paused,
-}

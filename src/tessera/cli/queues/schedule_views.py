@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
-
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Renderable
+from tessera.cli.common.text_layout import Renderable, view
 from tessera.schedules.slots import described
 
 
+@view
 def schedule(answer: models.Schedule) -> Renderable:
     """Render one schedule as a table."""
     return schedules(models.Schedules([answer], next=None))
 
 
+@view
 def schedules(answer: models.Schedules) -> Renderable:
     """Render a row for each schedule."""
     rows = (
@@ -40,9 +39,3 @@ def _next(entry: models.Schedule) -> str:
     if entry.paused:
         return "paused"
     return "never" if entry.next_at is None else text_layout.moment(entry.next_at)
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.Schedule: schedule,
-    models.Schedules: schedules,
-}

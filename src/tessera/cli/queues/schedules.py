@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
+from tessera.core.limits import REAP_SECONDS_MAX, SECOND_US
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -117,7 +119,6 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
 
 def _is_reaped(store: Tessera) -> bool:
     """Return True if overdue work was processed recently."""
-    from tessera.core.limits import REAP_SECONDS_MAX, SECOND_US
     from tessera.core.timestamps import instant_us
 
     health = store.health()
@@ -181,8 +182,6 @@ def run(store: Tessera, emit: Any, name: str) -> None:
     Example:
       tessera schedules run nightly
     """
-    from tessera import models
-
     emit(models.Enqueued(store.run_schedule(name)))
 
 

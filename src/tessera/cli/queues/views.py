@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
-
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Renderable
+from tessera.cli.common.text_layout import Renderable, view
 
 
+@view
 def _queue(answer: models.QueueConfig) -> Renderable:
     return _queues(models.Queues([answer], next=None))
 
 
+@view
 def _backlog(answer: models.Backlog) -> Renderable:
     row = (answer.queue, answer.ready, answer.leased, answer.waiting, answer.parked, answer.held_back)
     return text_layout.table("queue, ready, leased, waiting, parked, held back", [row], none="")
 
 
+@view
 def _queues(answer: models.Queues) -> Renderable:
     rows = (
         (
@@ -35,10 +35,3 @@ def _queues(answer: models.Queues) -> Renderable:
     )
     columns = "queue, state, heartbeat, misses, lease, attempts, backoff, weight"
     return text_layout.table(columns, rows, none="No queues yet. Create one: tessera queues define NAME")
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.QueueConfig: _queue,
-    models.Backlog: _backlog,
-    models.Queues: _queues,
-}

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Struct
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Renderable, Text
+from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.core.errors import TesseraError
 
 REFUSED: Final = "refused"
@@ -22,11 +21,13 @@ class SubmittedBatch(Struct, frozen=True):
     results: list[models.Receipt | TesseraError]
 
 
+@view
 def enqueued(answer: models.EnqueuedBatch) -> Renderable:
     """Render one id per line, for use in shell loops."""
     return Text("\n".join(answer.task_ids))
 
 
+@view
 def leases(answer: models.Leases) -> Renderable:
     """Render a row for each lease, including its fencing token."""
     rows = (
@@ -45,6 +46,7 @@ def leases(answer: models.Leases) -> Renderable:
     return text_layout.table("task, token, queue, kind, priority, attempt, expires, brief", rows, none="")
 
 
+@view
 def submitted(answer: SubmittedBatch) -> Renderable:
     """Render a row for each submitted result."""
     pairs = zip(answer.task_ids, answer.results, strict=True)
@@ -59,6 +61,7 @@ def _outcome_cells(result: models.Receipt | TesseraError) -> tuple[str, str | No
     return f"{outcome}, replayed" if result.replayed else outcome, result.state, result.sha256
 
 
+@view
 def job(answer: models.Job) -> Renderable:
     """Render one job as a table."""
     return jobs(models.Jobs([answer], next=None))
@@ -69,6 +72,7 @@ def _dollars(cost: float | None) -> float | None:
     return None if cost is None else round(cost, 6)
 
 
+@view
 def jobs(answer: models.Jobs) -> Renderable:
     """Render a row for each job."""
     rows = (
@@ -87,12 +91,3 @@ def jobs(answer: models.Jobs) -> Renderable:
     return text_layout.table(
         "job, task, token, model, status, cost (USD), usage, updated", rows, "No matching jobs."
     )
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    models.EnqueuedBatch: enqueued,
-    models.Leases: leases,
-    SubmittedBatch: submitted,
-    models.Job: job,
-    models.Jobs: jobs,
-}

@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 from tessera.cli.common.byte_streams import size_of
 from tessera.cli.maintenance.commands import progress
 from tessera.cli.tasks.enqueue_files import Mark, Sender, encode_all, store_all
 from tessera.cli.tasks.task_files import FileTask, TaskFile
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TASKS_PER_BATCH_MAX
 from tessera.core.text_decoding import NotText
 
@@ -89,9 +91,6 @@ def enqueue_batch(
       tessera enqueue-batch threads.csv --queue mail --kind summarise
       jq '{queue: "builds", kind: "compile", brief: .}' targets.json | tessera enqueue-batch -
     """
-    from tessera import models
-    from tessera.core.errors import InvalidRequest
-
     name = name.removeprefix("@")
     with _opened(name) as file:
         with _as_usage_error():
@@ -155,9 +154,7 @@ def submit_batch(store: Tessera, emit: Any, submits: list[Any]) -> None:
       tessera submit-batch outcomes.jsonl
       echo '{"task_id": "t_0198c2", "fencing_token": 1, "output": {"pages": 12}}' | tessera submit-batch -
     """
-    from tessera import models
     from tessera.cli.tasks.batch_views import SubmittedBatch
-    from tessera.core.errors import InvalidRequest, TesseraError
 
     if not submits:
         raise InvalidRequest("the file contains no results")
@@ -171,14 +168,11 @@ def submit_batch(store: Tessera, emit: Any, submits: list[Any]) -> None:
         raise click.exceptions.Exit(1)
 
 
-@contextmanager
-def _opened(name: str) -> Iterator[BinaryIO]:
+def _opened(name: str) -> BinaryIO:
     try:
-        file = cast(BinaryIO, click.open_file(name, "rb"))
+        return cast(BinaryIO, click.open_file(name, "rb"))
     except OSError as error:
         raise click.BadParameter(f"cannot read {name}: {error.strerror}", param_hint="'FILE'") from error
-    with file:
-        yield file
 
 
 def _read(file: TaskFile) -> Iterator[FileTask]:

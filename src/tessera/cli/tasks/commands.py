@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 from tessera.cli.tasks import bulk, logs, search
 from tessera.core.errors import TesseraError
@@ -15,7 +16,6 @@ from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.states import ENDED_STATES
 
 if TYPE_CHECKING:
-    from tessera import models
     from tessera.library import Tessera
 
 _follow = click.option("--follow", is_flag=True, help="If the task was requeued, use its latest successor.")
@@ -109,7 +109,6 @@ def enqueue(store: Tessera, emit: Any, **spec: Any) -> None:
       tessera enqueue builds compile @brief.json --depends-on t_0198c2
       tessera enqueue builds compile '{"target": "docs"}' --unique-key docs
     """
-    from tessera import models
     from tessera.core.canonical_json import strict_json
 
     result = store.door.call("enqueue", strict_json(options.given(**spec)))
@@ -217,8 +216,6 @@ def results(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     Example:
       tessera tasks results t_0198c2 --json
     """
-    from tessera import models
-
     emit(models.Results(store.results(store.task(task_id, follow=True).task_id if follow else task_id)))
 
 
@@ -239,8 +236,6 @@ def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | 
     Example:
       tessera tasks wait t_0198c2 t_0198c3 --timeout 600
     """
-    from tessera import models
-
     left = _time_left(timeout)
     seen = {task_id: _ended(store, task_id, left, follow) for task_id in task_ids}
     unfinished = sum(task.state not in ENDED_STATES for task in seen.values())
@@ -315,8 +310,6 @@ def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scra
       tessera requeue t_0198c2
       tessera requeue t_0198c2 --downstream
     """
-    from tessera import models
-
     emit(models.Enqueued(store.requeue(task_id, downstream=downstream, from_scratch=from_scratch)))
 
 

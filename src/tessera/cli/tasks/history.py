@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.handover.views import progress_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
@@ -100,10 +100,8 @@ class HistoryReader:
 
     def _entries(self, task: models.TaskView) -> Iterator[Entry]:
         store, task_id = self._store, task.task_id
-        if task.requeued_from:
-            yield Entry(task.created_at, task_id, "requeued", None, f"as {task_id}")
-        else:
-            yield Entry(task.created_at, task_id, "enqueued", None, f"as {task_id}")
+        how = "requeued" if task.requeued_from else "enqueued"
+        yield Entry(task.created_at, task_id, how, None, f"as {task_id}")
         results = store.results(task_id)
         for result in results:
             text = json_text(result.output) if result.ok else result.error
@@ -158,12 +156,14 @@ class HistoryReader:
         return cursor
 
 
+@view
 def _history(history: TaskHistory) -> Renderable:
     requeued = "requeued, now " * any(entry.task_id != history.task_id for entry in history.entries)
     title = visible(f"{history.title or history.task_id} ({requeued}{history.state}, queue {history.queue})")
     return Group(Text(title, "bold"), *map(_entry, history.entries))
 
 
+@view
 def _entry(entry: Entry) -> Renderable:
     text = entry.text or ""
     if entry.type == "done":
@@ -172,6 +172,3 @@ def _entry(entry: Entry) -> Renderable:
     style = text_layout.STYLES.get("dead" if entry.type == "failed" else entry.type, "")
     label = f"{entry.type:13}  " if detail else entry.type
     return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))
-
-
-VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {TaskHistory: _history, Entry: _entry}

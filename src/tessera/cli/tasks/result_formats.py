@@ -17,7 +17,7 @@ from tessera.library.queue_results import TaskResult
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
 COLUMNS: Final = ("task_id", "title", "kind", "state", "requeued_as", "worker", "error", "output", "brief")
-# columns for output fields, and again for brief fields, since some documents are large maps
+# The maximum number of columns for output fields, and for brief fields, since some documents are large maps.
 FIELDS_MAX: Final = 500
 ROWS_PER_CHUNK: Final = 200  # rows that are buffered to compute a table's column widths
 ERROR_CHARS: Final = 80  # in a table cell
@@ -67,9 +67,8 @@ def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False)
 
     def write(cells: Iterable[str]) -> None:
         cells = cells if raw else map(csv_cells.escape, cells)
-        file.write(
-            csv_cells.line(map(visible, cells) if is_terminal else cells)
-        )  # an output must not inject escape sequences
+        # An output must not inject escape sequences into a terminal.
+        file.write(csv_cells.line(map(visible, cells) if is_terminal else cells))
 
     outputs: dict[str, None] = {}
     briefs: dict[str, None] = {}

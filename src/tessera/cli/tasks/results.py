@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from tessera.cli.common import byte_streams as files
-from tessera.cli.common import options
+from tessera.cli.common import byte_streams, options
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES, STATES
 
@@ -45,7 +44,7 @@ FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "
     "--output",
     "-o",
     "target",
-    default=files.STANDARD,
+    default=byte_streams.STANDARD,
     metavar="FILE",
     type=click.Path(dir_okay=False),
     help="Write to this file. Its extension (.csv, .jsonl) selects the format.",
@@ -74,14 +73,14 @@ def results(
       tessera results builds --state done --output builds.csv
       tessera results builds --json | jq -r 'select(.state == "dead") | .error'
     """
-    from tessera.cli.tasks import result_formats as result_forms
+    from tessera.cli.tasks import result_formats
 
     form = form or FORMATS.get(Path(target).suffix.lower(), "csv" if raw else "table")
     if raw and form == "csv":
         form = "raw csv"
     found = _results(store, queue, states or sorted(ENDED_STATES, key=STATES.index), kind)
-    with files.opened(target) as file:
-        result_forms.WRITERS[form](found, codecs.getwriter("utf-8")(file))
+    with byte_streams.opened(target) as file:
+        result_formats.WRITERS[form](found, codecs.getwriter("utf-8")(file))
 
 
 def _results(

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from tessera import models
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
@@ -63,7 +64,6 @@ def find(
       tessera search --state failed --error timeout --since 2h
       tessera tasks find --state ready --min-priority 5 --sort oldest
     """
-    from tessera import models
     from tessera.triage.full_pages import full_page
 
     if words:
@@ -91,8 +91,6 @@ def failures(store: Tessera, emit: Any, queue: str | None) -> None:
       tessera tasks failures --queue builds
       tessera retry --cause 5d41402abc4b
     """
-    from tessera import models
-
     as_of, groups = store.counts().as_of, store.failures(queue)
     total = sum(group.count for group in groups)
     emit(models.FailureGroups(failures=groups, as_of=as_of, looked=total, next=None))

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS
 from tessera.core.safe_text import shortened, visible
 from tessera.triage.causes import error_summary
 
 
+@view
 def found(answer: models.FoundTasks) -> Renderable:
     """Render a row for each task."""
     rows = (
@@ -39,11 +39,13 @@ def _latest(task: models.FoundTask) -> str:
     return f"{text} (requeued as {task.requeued_as})".lstrip() if task.requeued_as else text
 
 
+@view
 def count(answer: models.TaskCount) -> Renderable:
     """Render only the number, for use in scripts."""
     return Text(str(answer.count))
 
 
+@view
 def failures(answer: models.FailureGroups) -> Renderable:
     """Render a row for each cause."""
     rows = (
@@ -61,27 +63,32 @@ def failures(answer: models.FailureGroups) -> Renderable:
     )
 
 
+@view
 def requeued(answer: models.Requeued) -> Renderable:
     """Render the number of requeued tasks and the undo command."""
     return _changed(answer, f"{len(answer.requeued)} requeued.", bool(answer.requeued))
 
 
+@view
 def cancelled(answer: models.CancelledTasks) -> Renderable:
     """Render the number of cancelled tasks and the undo command."""
     descendants = f", plus {text_layout.counted(descendant=answer.descendants)}" if answer.descendants else ""
     return _changed(answer, f"{len(answer.cancelled)} cancelled{descendants}.", bool(answer.cancelled))
 
 
+@view
 def dismissed(answer: models.Dismissed) -> Renderable:
     """Render the number of dismissed tasks and the undo command."""
     return _changed(answer, f"{len(answer.dismissed)} dismissed.", bool(answer.dismissed))
 
 
+@view
 def edited(answer: models.Edited) -> Renderable:
     """Render the number of edited tasks and the undo command."""
     return _changed(answer, f"{len(answer.edited)} edited.", bool(answer.edited))
 
 
+@view
 def undone(answer: models.Undone) -> Renderable:
     """Summarize what an undo changed."""
     parts = (
@@ -94,6 +101,7 @@ def undone(answer: models.Undone) -> Renderable:
     return Text("\n".join([f"Undone: {summary}.", *_skipped(answer.passed_over)]))
 
 
+@view
 def workers(answer: models.Workers) -> Renderable:
     """Render a row for each leased task, and a line for each worker that stopped responding."""
     held = (
@@ -122,6 +130,7 @@ def workers(answer: models.Workers) -> Renderable:
     return Group(table, *silent)
 
 
+@view
 def costs(answer: models.Costs) -> Renderable:
     """Render the total, then tables by queue, worker, model and day."""
     parts: list[Renderable] = [
@@ -166,11 +175,3 @@ def _skipped(passed_over: dict[str, str]) -> list[str]:
 def _names(queues: dict[str, int]) -> str:
     first = list(queues)[:3]
     return ", ".join(first) + (f" and {len(queues) - 3} more" if len(queues) > 3 else "")
-
-
-VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {
-    models.FoundTasks: found, models.TaskCount: count, models.FailureGroups: failures,
-    models.Requeued: requeued, models.CancelledTasks: cancelled, models.Workers: workers,
-    models.Costs: costs, models.Dismissed: dismissed, models.Undone: undone,
-    models.Edited: edited,
-}  # fmt: skip

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from collections.abc import Iterable
+from typing import Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text
+from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.names import LITE
 from tessera.core.safe_text import shortened, visible
 
@@ -23,14 +23,17 @@ class TitledTasks(models.Tasks, frozen=True):
     titles: dict[str, str]
 
 
+@view
 def _enqueued(answer: models.Enqueued) -> Renderable:
     return Text(answer.task_id)
 
 
+@view
 def _children(answer: models.Children) -> Renderable:
     return Text("\n".join(answer.children))
 
 
+@view
 def _tasks(answer: models.Tasks) -> Renderable:
     from tessera.triage.causes import error_summary  # deferred: `claim` and `submit` also load this module
 
@@ -65,6 +68,7 @@ def _first_lines(lines: list[str], limit: int) -> str:
     return "\n".join(lines[:limit] + more)
 
 
+@view
 def _task(answer: models.TaskView) -> Renderable:
     facts = {
         "queue": _queue_summary(answer),
@@ -119,6 +123,7 @@ def _next_steps(task: models.TaskView) -> list[str]:
     return steps.get(task.state, [])
 
 
+@view
 def _lease(answer: models.Lease) -> Renderable:
     handle = f"{answer.task_id} {answer.fencing_token}"
     facts = {
@@ -147,14 +152,17 @@ def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
     return facts(lease.handover)
 
 
+@view
 def _lease_text(answer: models.LeaseText) -> Renderable:
     return Text(visible(answer.text))
 
 
+@view
 def _empty(answer: models.Empty) -> Renderable:
     return Text(f"No task is ready. Try again in {answer.retry_after_seconds} s.")
 
 
+@view
 def _receipt(answer: models.Receipt) -> Renderable:
     facts = {
         "outcome": "ok" if answer.ok else "failed",
@@ -170,6 +178,7 @@ def _receipt(answer: models.Receipt) -> Renderable:
     return text_layout.Facts(f"Receipt for {answer.task_id}", facts, answer.state)
 
 
+@view
 def _results(answer: models.Results) -> Renderable:
     if not answer.results:
         return Text("No results yet.")
@@ -192,17 +201,3 @@ def _queue_summary(task: models.TaskView | models.Lease) -> str:
 
 def _outcomes(outcomes: Iterable[models.Outcome]) -> str:
     return "\n".join(f"{task.task_id} {task.state}: {text_layout.short(task.output)}" for task in outcomes)
-
-
-VIEWS: Final[Mapping[type[Any], Callable[[Any], Renderable]]] = {
-    TitledTasks: _tasks,
-    models.LeaseText: _lease_text,
-    models.Enqueued: _enqueued,
-    models.Children: _children,
-    models.Tasks: _tasks,
-    models.TaskView: _task,
-    models.Lease: _lease,
-    models.Empty: _empty,
-    models.Receipt: _receipt,
-    models.Results: _results,
-}

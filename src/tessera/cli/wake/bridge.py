@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from tessera.cli.common import options
 from tessera.cli.wake import common
+from tessera.core.errors import NotFound
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -41,7 +42,6 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
       tessera wake bridge --store work.db --rules wakes.toml
     """
     from tessera.cli.common.wait_until import poll_until
-    from tessera.core.errors import NotFound
     from tessera.wake.event_bridge import Bridge, load_rules
     from tessera.wake.paths import make_private, state_directory
 
@@ -51,12 +51,9 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
         except NotFound:
             return None
 
-    def read(after: int, limit: int) -> list[Any]:
-        return store.events(after, limit)
-
     directory = state_directory()
     make_private(directory)
-    event_bridge = Bridge(client, load_rules(rules_path), read, kind_of, directory)
+    event_bridge = Bridge(client, load_rules(rules_path), store.events, kind_of, directory)
     event_bridge.begin(at_start=from_start)
     if once:
         while event_bridge.step():

@@ -34,23 +34,23 @@ def takes_socket(body: Body) -> Body:
 
 
 def prints(body: Body) -> Body:
-    """Add `--json` and pass the command `say(result, text)`, which prints in the selected format."""
+    """Add `--json` and pass the command `emit(result, text)`, which prints in the selected format."""
 
     @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
     @functools.wraps(body)
     def command(*args: Any, as_json: bool, **options: Any) -> None:
-        body(*args, emit=_say_json if as_json else _say, **options)
+        body(*args, emit=_print_json if as_json else _print_text, **options)
 
     return command
 
 
-def _say_json(result: Any, text: Callable[[], str] | str) -> None:
+def _print_json(result: Any, text: Callable[[], str] | str) -> None:
     import msgspec
 
     click.echo(msgspec.json.encode(result))
 
 
-def _say(result: Any, text: Callable[[], str] | str) -> None:
+def _print_text(result: Any, text: Callable[[], str] | str) -> None:
     click.echo(text if isinstance(text, str) else text())
 
 

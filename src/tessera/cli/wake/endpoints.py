@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tessera.cli.common.options import WholeSeconds
+from tessera.cli.common.options import WholeSeconds, combined
 from tessera.cli.wake import common
 
 if TYPE_CHECKING:
@@ -17,52 +17,48 @@ if TYPE_CHECKING:
 HARNESSES = ["claude", "codex", "other"]
 
 
-def _endpoint_options(body: common.Body) -> common.Body:
-    """Add the options that apply to every kind of endpoint."""
-    options = [
-        click.option(
-            "--repo",
-            "repos",
-            multiple=True,
-            metavar="REPO",
-            help="Repository to receive wakes for. Repeatable. Default: the current repository.",
-        ),
-        click.option(
-            "--name", metavar="NAME", help="Endpoint name. Default: derived from the pane, file or process."
-        ),
-        click.option(
-            "--harness",
-            type=click.Choice(HARNESSES),
-            default="other",
-            show_default=True,
-            help="Agent program that runs at the endpoint.",
-        ),
-        click.option(
-            "--ack-mode",
-            type=click.Choice(["acknowledged", "injected"]),
-            default="acknowledged",
-            show_default=True,
-            help="Count a wake as delivered when it is acknowledged, or when it is written (injected).",
-        ),
-        click.option(
-            "--attempts",
-            type=click.IntRange(1, 9),
-            default=3,
-            show_default=True,
-            help="Maximum number of delivery attempts per wake.",
-        ),
-        click.option(
-            "--ack-seconds",
-            type=WholeSeconds(min=1, max=3600),
-            default=30,
-            show_default=True,
-            help="Time to wait for an acknowledgement. Use 600 for agents with hooks.",
-        ),
-        click.option("--replace", is_flag=True, help="Replace a live endpoint that has the same name."),
-    ]
-    for option in reversed(options):
-        body = option(body)
-    return body
+# The options that apply to every kind of endpoint.
+_endpoint_options = combined(
+    click.option(
+        "--repo",
+        "repos",
+        multiple=True,
+        metavar="REPO",
+        help="Repository to receive wakes for. Repeatable. Default: the current repository.",
+    ),
+    click.option(
+        "--name", metavar="NAME", help="Endpoint name. Default: derived from the pane, file or process."
+    ),
+    click.option(
+        "--harness",
+        type=click.Choice(HARNESSES),
+        default="other",
+        show_default=True,
+        help="Agent program that runs at the endpoint.",
+    ),
+    click.option(
+        "--ack-mode",
+        type=click.Choice(["acknowledged", "injected"]),
+        default="acknowledged",
+        show_default=True,
+        help="Count a wake as delivered when it is acknowledged, or when it is written (injected).",
+    ),
+    click.option(
+        "--attempts",
+        type=click.IntRange(1, 9),
+        default=3,
+        show_default=True,
+        help="Maximum number of delivery attempts per wake.",
+    ),
+    click.option(
+        "--ack-seconds",
+        type=WholeSeconds(min=1, max=3600),
+        default=30,
+        show_default=True,
+        help="Time to wait for an acknowledgement. Use 600 for agents with hooks.",
+    ),
+    click.option("--replace", is_flag=True, help="Replace a live endpoint that has the same name."),
+)
 
 
 def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:

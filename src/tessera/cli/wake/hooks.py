@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.wake import common
+from tessera.core.text_decoding import decoded
 
 if TYPE_CHECKING:
     from tessera.wake.client import Client
@@ -31,10 +33,8 @@ def hook(client: Client, harness: str) -> None:
     Example:
       echo '{"hook_event_name": "Stop", "session_id": "s"}' | tessera wake hook claude
     """
-    import contextlib
     import json
 
-    from tessera.core.text_decoding import decoded
     from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
     from tessera.wake.hooks import report_hook

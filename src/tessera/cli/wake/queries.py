@@ -71,15 +71,7 @@ def endpoints(client: Client, emit: Any, repo: str | None, everything: bool) -> 
 @click.option("--oldest-first", is_flag=True, help="List the oldest wakes first.")
 @common.prints
 @common.takes_socket
-def history(
-    client: Client,
-    emit: Any,
-    target_repo: str | None,
-    states: tuple[str, ...],
-    after: int | None,
-    limit: int,
-    oldest_first: bool,
-) -> None:
+def history(client: Client, emit: Any, states: tuple[str, ...], oldest_first: bool, **filters: Any) -> None:
     """List wakes and their delivery status.
 
     \b
@@ -88,14 +80,7 @@ def history(
     """
     from tessera.wake.delay_reasons import why
 
-    response = client.call(
-        "history",
-        target_repo=target_repo,
-        state=list(states),
-        after=after,
-        limit=limit,
-        order="asc" if oldest_first else "desc",
-    )
+    response = client.call("history", state=list(states), order="asc" if oldest_first else "desc", **filters)
     rows = (
         (
             item["seq"],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -9,6 +10,7 @@ import click
 
 from tessera.cli.common.options import SECONDS
 from tessera.cli.wake import common
+from tessera.core.text_decoding import NotText, TooLong, read
 
 if TYPE_CHECKING:
     from tessera.wake.client import Client
@@ -61,7 +63,6 @@ def send(
       tessera wake send api -m "The review of pr-7 is in." --key pr-7 --wait acked
     """
     from tessera.core.runtime import real_runtime
-    from tessera.core.text_decoding import NotText, TooLong, read
     from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
     from tessera.wake.limits import BODY_BYTES_MAX
 
@@ -148,8 +149,7 @@ def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict
     from tessera.wake.delay_reasons import ENDPOINT_ENDED
 
     def fetch() -> dict[str, Any]:
-        found: dict[str, Any] = client.call("message", message_id=message_id, include_body=False)["message"]
-        return found
+        return client.call("message", message_id=message_id, include_body=False)["message"]
 
     def next_delay(message: dict[str, Any]) -> float | None:
         is_over = message["state"] in REACHED[wait_for] or message["deferred_reason"] in ENDPOINT_ENDED
@@ -226,8 +226,6 @@ def replay(client: Client, emit: Any, file: Any, dry_run: bool) -> None:
     Example:
       tessera wake replay ~/.local/state/tessera/wake/capture.jsonl --dry-run
     """
-    from collections import Counter
-
     from tessera.wake.replay import lines_until_now, replay
 
     totals: Counter[str] = Counter()
