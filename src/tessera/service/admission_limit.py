@@ -45,11 +45,6 @@ class AdmissionLimit:
         self._crowded = False
         self._reset()
 
-    @property
-    def took_us(self) -> float:
-        """The recent average claim latency in microseconds, or 0 if unknown."""
-        return self._took_us
-
     def limit(self, now_us: int) -> int:
         """Return the current maximum number of concurrent claims."""
         if self._has_samples and now_us - self._last_us > RESET_US:
@@ -71,14 +66,14 @@ class AdmissionLimit:
         self._crowded = self._crowded or crowded
         took = self._sum_us / self._count
         if self._count >= max(SAMPLES_MIN, int(self._limit)) and now_us - self._since_us >= ROUNDS_MIN * took:
-            self._took_us = took
+            self.took_us = took
             if sync_us and self._crowded:  # without waiting claims, the samples say nothing about the limit
                 self._adjust(max(TARGET_MIN_US, SYNCS * sync_us + SLACK_US) / took)
             self._begin_window(now_us)
 
     def wait_seconds(self, claims: int) -> int:
         """Estimate the seconds until `claims` queued claims are admitted, clamped to between 1 and 30."""
-        rate = self._limit / self._took_us if self._took_us else 0.0  # by Little's law
+        rate = self._limit / self.took_us if self.took_us else 0.0  # by Little's law
         seconds = claims / rate / SECOND_US if rate else 1.0
         return min(RETRY_AFTER_SECONDS_MAX, max(1, ceil(seconds)))
 
@@ -100,6 +95,6 @@ class AdmissionLimit:
     def _reset(self) -> None:
         self._limit = float(CONCURRENT_CLAIMS)
         self._grow = GROW_FIRST
-        self._took_us = 0.0
+        self.took_us = 0.0  # the recent average claim latency, or 0 if unknown
         self._has_samples = False
         self._begin_window(0)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from http import HTTPStatus
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -17,10 +17,10 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BLOB_BYTES_MAX, BYTES_SECONDS_MAX, PIECE_SECONDS_MAX
 from tessera.core.models import Model
 from tessera.files.models import Content, GetBlob, GetObject
+from tessera.service.request import Request
 from tessera.service.request_parsing import (
     BodyReader,
     ClientDisconnected,
-    Headers,
     Receive,
     check_body_headers,
     params_from_url,
@@ -40,13 +40,6 @@ _IMMUTABLE: Final = (b"cache-control", b"private, max-age=31536000, immutable") 
 _REVALIDATE: Final = (b"cache-control", b"private, no-cache")
 
 
-class DownloadRequest(Protocol):
-    """The parts of a request that a download needs."""
-
-    method: str
-    headers: Headers
-
-
 class BlobRoutes:
     """Handlers for operations whose request or response body is raw bytes."""
 
@@ -54,12 +47,10 @@ class BlobRoutes:
         self._engine = engine
         self._bodies = bodies
 
-    async def put(
-        self, target: Target, caller: Caller, params: Model, headers: Headers, receive: Receive
-    ) -> Response:
+    async def put(self, target: Target, caller: Caller, params: Model, request: Request) -> Response:
         """Run an upload, reading the body in chunks and stopping at the size limit."""
-        check_body_headers(headers, BLOB_BYTES_MAX)
-        take = _BodyStream(receive).take
+        check_body_headers(request.headers, BLOB_BYTES_MAX)
+        take = _BodyStream(request.receive).take
         try:
             async with asyncio.timeout(BYTES_SECONDS_MAX):
                 operation = target.row.verb(params, None)
@@ -74,7 +65,7 @@ class BlobRoutes:
         target: Target,
         caller: Caller,
         url_params: tuple[dict[str, str], dict[str, str]],
-        request: DownloadRequest,
+        request: Request,
     ) -> Response:
         """Return the content or the requested range, or 304 or 412 as conditional headers require."""
         path_params, fields = url_params
@@ -124,8 +115,10 @@ class _ContentResponse(Response):
             last = content.first + content.length - 1
             headers.append((b"content-range", b"bytes %d-%d/%d" % (content.first, last, content.size)))
         if content.version is not None and content.created_at is not None:
-            headers.append((b"x-version", b"%d" % content.version))
-            headers.append((b"x-created-at", content.created_at.encode()))
+            headers += [
+                (b"x-version", b"%d" % content.version),
+                (b"x-created-at", content.created_at.encode()),
+            ]
         super().__init__(status, headers)
         self._content = content
         self._bodies = bodies
@@ -133,12 +126,8 @@ class _ContentResponse(Response):
     async def send(self, send: Send, extra_headers: Pairs, writer: ResponseWriter | None) -> None:
         """Send the chunks as fast as the client reads them. The server disconnects a client that stalls."""
         with self._bodies.holding(self._content.length):
-            start = {
-                "type": "http.response.start",
-                "status": self.status,
-                "headers": [*self.headers, *extra_headers],
-            }
-            await send(start)
+            headers = [*self.headers, *extra_headers]
+            await send({"type": "http.response.start", "status": self.status, "headers": headers})
             for piece in self._content.pieces:
                 await send({"type": "http.response.body", "body": piece, "more_body": True})
             await send({"type": "http.response.body", "body": b""})

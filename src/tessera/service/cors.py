@@ -31,9 +31,8 @@ class Cors:
         if not self._origins:
             return []
         origin = headers.last(b"origin")
-        if origin not in self._origins:
+        if origin is None or origin not in self._origins:
             return [_VARY]
-        assert origin is not None
         return [
             _VARY,
             (b"access-control-allow-origin", origin),

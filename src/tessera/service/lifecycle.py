@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import uvicorn
 import uvloop
-from msgspec import Struct
+from msgspec import Struct, field
 
 from tessera.access.grants import OWNER
 from tessera.core.errors import InvalidRequest, TesseraError
@@ -116,67 +116,60 @@ class _Server(uvicorn.Server):
         yield
 
 
-class _ServiceRunner:
+class _ServiceRunner(Struct, frozen=True):
     """One run of the service, from startup to shutdown."""
 
-    def __init__(
-        self,
-        open_engine: Callable[[asyncio.AbstractEventLoop], AsyncEngine],
-        settings: Settings,
-        runtime: Runtime,
-        started: Callable[[str], None],
-        tls: Tls | None,
-        gauge_sources: Iterable[GaugeSource],
-        spans: Any,
-        ordered_log: OrderedLog,
-        notifier: Notifier | None,
-    ) -> None:
-        self._notifier = notifier
-        self._gauge_sources = gauge_sources
-        self._spans = spans
-        self._ordered_log = ordered_log
-        self._open_engine = open_engine
-        self._settings = settings
-        self._runtime = runtime
-        self._started = started
-        self._tls = tls
-        self._stop = asyncio.Event()
+    open_engine: Callable[[asyncio.AbstractEventLoop], AsyncEngine]
+    settings: Settings
+    runtime: Runtime
+    started: Callable[[str], None]
+    tls: Tls | None
+    gauge_sources: Iterable[GaugeSource]
+    spans: Any
+    ordered_log: OrderedLog
+    notifier: Notifier | None
+    stop: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def run(self) -> None:
         """Serve until signalled, then reject new claims, finish requests in flight and close the store."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._stop.set)
-        listeners = [_listener(self._settings.host, self._settings.port)]
-        if self._settings.metrics_port is not None:
+            loop.add_signal_handler(number, self.stop.set)
+        listeners = [_listener(self.settings.host, self.settings.port)]
+        if self.settings.metrics_port is not None:
             listeners.append(
-                _listener(LOOPBACK_ADDRESS, self._settings.metrics_port, "TESSERA_METRICS_PORT: ")
+                _listener(LOOPBACK_ADDRESS, self.settings.metrics_port, "TESSERA_METRICS_PORT: ")
             )
         engine = await self._open_store(loop)
         if engine is None:
             return
-        requests = RequestLog(sys.stderr, self._runtime, self._settings.log == "json", loop)
+        requests = RequestLog(sys.stderr, self.runtime, self.settings.log == "json", loop)
         service = Service(
             engine,
-            self._settings,
-            self._runtime,
+            self.settings,
+            self.runtime,
             requests,
-            self._gauge_sources,
-            self._spans,
-            self._ordered_log,
+            self.gauge_sources,
+            self.spans,
+            self.ordered_log,
         )
         server = _Server(self._config(service))
-        rest_seconds = REST_SECONDS_D1 if is_d1(self._settings.store) else REST_SECONDS
+        rest_seconds = REST_SECONDS_D1 if is_d1(self.settings.store) else REST_SECONDS
+        reap, recover = SURFACE["reap"].run(), SURFACE["recover_claims"].verb
+        reap_seconds = self.settings.reap_seconds
         coroutines = [
-            run_slot_timer(engine, self._runtime, service.listening, rest_seconds),
-            self._reap(engine),
-            self._recover(engine),
-            self._sweep(server),
-            self._sample(service),
+            run_slot_timer(engine, self.runtime, service.listening, rest_seconds),
+            _every(reap_seconds, lambda: engine.submit(reap, OWNER, Nothing())),
+            # finish the lite claims that a crash interrupted
+            _every(
+                reap_seconds, lambda: run_steps_async(recover(Nothing(), self.ordered_log), engine, OWNER)
+            ),
+            _every(SWEEP_SECONDS, lambda: self._sweep(server)),
+            _every(SAMPLE_SECONDS, service.sample, immediately=True),
         ]
         coroutines += [self._serve_metrics(service, listener) for listener in listeners[1:]]
-        if self._notifier is not None:
-            coroutines.append(self._notifier.run(engine, service.listening))
+        if self.notifier is not None:
+            coroutines.append(self.notifier.run(engine, service.listening))
         background = [loop.create_task(coroutine) for coroutine in coroutines]
         sockets = [listeners[0], *(listeners[0].dup() for _ in range(ACCEPTS_PER_TURN - 1))]
         serving = loop.create_task(server.serve(sockets=sockets))
@@ -184,9 +177,9 @@ class _ServiceRunner:
             await self._until_started(server, serving)
             gc.freeze()  # scanning all loaded objects for garbage would pause every request
             gc.set_threshold(YOUNG_OBJECTS_MAX)
-            self._started(self._url(listeners[0]))
+            self.started(self._url(listeners[0]))
             await asyncio.wait(
-                (serving, loop.create_task(self._stop.wait())), return_when=asyncio.FIRST_COMPLETED
+                (serving, loop.create_task(self.stop.wait())), return_when=asyncio.FIRST_COMPLETED
             )
             await self._drain(service, server)
             server.should_exit = True
@@ -196,33 +189,33 @@ class _ServiceRunner:
                 task.cancel()
             await asyncio.gather(*background, return_exceptions=True)
             engine.close()
-            self._ordered_log.close()
-            if self._spans is not None:
-                await asyncio.to_thread(self._spans.close)
+            self.ordered_log.close()
+            if self.spans is not None:
+                await asyncio.to_thread(self.spans.close)
             await asyncio.sleep(0)  # let the store's last results be delivered
             requests.flush()
 
     async def _open_store(self, loop: asyncio.AbstractEventLoop) -> AsyncEngine | None:
         """Open the store, waiting for a database that is still starting. Return None if stopped meanwhile."""
-        until_us, logged = self._runtime.elapsed_us() + START_SECONDS_MAX * SECOND_US, False
-        while not self._stop.is_set():
+        until_us, logged = self.runtime.elapsed_us() + START_SECONDS_MAX * SECOND_US, False
+        while not self.stop.is_set():
             try:
-                return self._open_engine(loop)
+                return self.open_engine(loop)
             except StoreStarting as error:
-                if self._runtime.elapsed_us() >= until_us:
+                if self.runtime.elapsed_us() >= until_us:
                     raise
                 if not logged:
                     logged = True
                     log.warning("waiting up to %d s for the store: %s", START_SECONDS_MAX, error)
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._stop.wait(), START_RETRY_SECONDS)
+                await asyncio.wait_for(self.stop.wait(), START_RETRY_SECONDS)
         return None
 
     def _config(self, app: Any, *, tls: bool = True) -> uvicorn.Config:
-        Connection.runtime = self._runtime
+        Connection.runtime = self.runtime
         files: dict[str, Any] = {}
-        if tls and self._tls is not None:
-            files = dict(ssl_certfile=self._tls.certificate, ssl_keyfile=self._tls.key)
+        if tls and self.tls is not None:
+            files = dict(ssl_certfile=self.tls.certificate, ssl_keyfile=self.tls.key)
         return uvicorn.Config(
             app,
             loop="none",
@@ -249,7 +242,7 @@ class _ServiceRunner:
 
     def _url(self, listener: socket.socket) -> str:
         host, port = listener.getsockname()[:2]
-        scheme = "http" if self._tls is None else "https"
+        scheme = "http" if self.tls is None else "https"
         return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
     async def _drain(self, service: Service, server: uvicorn.Server) -> None:
@@ -265,28 +258,12 @@ class _ServiceRunner:
                 while server.server_state.connections:
                     await asyncio.sleep(0.02)
 
-    async def _reap(self, engine: AsyncEngine) -> None:
-        """Periodically expire leases and process other overdue work."""
-        run = SURFACE["reap"].run()
-        await self._every(self._settings.reap_seconds, lambda: engine.submit(run, OWNER, Nothing()))
-
-    async def _recover(self, engine: AsyncEngine) -> None:
-        """Periodically finish lite claims that were interrupted by a crash."""
-        recover = SURFACE["recover_claims"].verb
-
-        async def recover_once() -> None:
-            await run_steps_async(recover(Nothing(), self._ordered_log), engine, OWNER)
-
-        await self._every(self._settings.reap_seconds, recover_once)
-
     async def _sweep(self, server: uvicorn.Server) -> None:
-        async def sweep() -> None:
-            now_us = self._runtime.elapsed_us()
-            for connection in list(server.server_state.connections):
-                if isinstance(connection, Connection):
-                    connection.sweep(now_us)
-
-        await self._every(SWEEP_SECONDS, sweep)
+        """Enforce the timeouts of all connections."""
+        now_us = self.runtime.elapsed_us()
+        for connection in list(server.server_state.connections):
+            if isinstance(connection, Connection):
+                connection.sweep(now_us)
 
     async def _serve_metrics(self, service: Service, listener: socket.socket) -> None:
         """Serve metrics on a loopback port that needs no API key."""
@@ -297,22 +274,18 @@ class _ServiceRunner:
         finally:
             listener.close()
 
-    async def _sample(self, service: Service) -> None:
-        """Periodically sample queue activity for the status board."""
-        await self._every(SAMPLE_SECONDS, service.sample, immediately=True)
 
-    async def _every(
-        self, seconds: float, action: Callable[[], Awaitable[Any]], *, immediately: bool = False
-    ) -> None:
-        await asyncio.sleep(0 if immediately else seconds)
-        while True:
-            try:
-                await action()
-            except TesseraError as error:
-                log.warning("background task failed and will be retried: %s: %s", error.code, error)
-            except Exception:
-                log.exception("background task failed and will be retried")
-            await asyncio.sleep(seconds)
+async def _every(seconds: float, action: Callable[[], Awaitable[Any]], *, immediately: bool = False) -> None:
+    """Run an action periodically until cancelled, logging its errors."""
+    await asyncio.sleep(0 if immediately else seconds)
+    while True:
+        try:
+            await action()
+        except TesseraError as error:
+            log.warning("background task failed and will be retried: %s: %s", error.code, error)
+        except Exception:
+            log.exception("background task failed and will be retried")
+        await asyncio.sleep(seconds)
 
 
 def _listener(host: str, port: int, prefix: str = "") -> socket.socket:

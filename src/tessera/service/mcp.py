@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Awaitable, Callable
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,13 +16,12 @@ from tessera.access.grants import Caller
 from tessera.core.errors import Forbidden, InvalidRequest, MethodNotAllowed, NotFound, TesseraError
 from tessera.core.settings import Settings
 from tessera.mcp import protocol, tool_server
-from tessera.mcp.protocol import Fault, Message, Result
+from tessera.mcp.protocol import Fault, Message
 from tessera.service import mcp_headers
 from tessera.service.builtin_routes import MCP, MCP_SHORT
-from tessera.service.mcp_calls import AuthenticationFailed, Calls, RunOperation
+from tessera.service.mcp_calls import AuthenticationFailed, Calls
 from tessera.service.request_parsing import Headers, check_content_type, check_no_key_in_query
-from tessera.service.responses import JSON, NO_STORE, NOSNIFF, Response
-from tessera.service.routes import Routes
+from tessera.service.responses import PLAIN, Response
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool  # imported lazily, on the first tool call
@@ -71,15 +71,12 @@ class Mcp:
 
     def __init__(
         self,
-        routes: Routes,
+        calls: Calls,
         settings: Settings,
         authenticate: Callable[[Any], Awaitable[Caller]],
         body: Callable[[Any], Awaitable[bytes]],
-        run_operation: RunOperation,
-        record_outcome: Callable[[str, str], None],
-        spans: Any = None,
     ) -> None:
-        self._calls = Calls(routes, run_operation, record_outcome, spans)
+        self._calls = calls
         self._authenticate = authenticate
         self._body = body
         wide = settings.mcp_tools == "all"
@@ -128,15 +125,14 @@ class Mcp:
                 codes.append(error.code)
                 raise
 
-        async def call(name: str, arguments: dict[str, Any]) -> Result:
-            return await tool_server.call(form, name, arguments, run_tool)
+        call = partial(tool_server.call, form, execute=run_tool)
 
         document = await tool_server.server(form).answer(message, call, stateless=stateless)
         return _json_response(HTTPStatus.OK, document, codes[0] if codes else None)
 
 
 def _json_response(status: int, document: bytes, code: str | None = None) -> Response:
-    return Response(status, [JSON, NO_STORE, NOSNIFF], document, code)
+    return Response(status, PLAIN, document, code)
 
 
 def _check_accept(accept: bytes | None) -> None:

@@ -10,8 +10,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from typing import Any, Final
 
 from opentelemetry import trace
@@ -39,14 +38,12 @@ class Spans:
             trace.set_tracer_provider(self._own_provider)
         self._tracer = trace.get_tracer("tessera", VERSION)
 
-    @contextmanager
-    def request(self, traceparent: str | None) -> Iterator[Span]:
+    def request(self, traceparent: str | None) -> AbstractContextManager[Span]:
         """Open a server span for a request or tool call, as a child of `traceparent` if given."""
         carrier = {} if traceparent is None else {"traceparent": traceparent}
-        with self._tracer.start_as_current_span(
+        return self._tracer.start_as_current_span(
             "request", context=_W3C.extract(carrier), kind=SpanKind.SERVER
-        ) as span:
-            yield span
+        )
 
     def here(self) -> str | None:
         """Return the `traceparent` of the current span."""
@@ -105,10 +102,10 @@ def _create_provider() -> Any:
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-    path_params = "OTEL_SERVICE_NAME" in os.environ or SERVICE_NAME in os.environ.get(
+    is_named = "OTEL_SERVICE_NAME" in os.environ or SERVICE_NAME in os.environ.get(
         "OTEL_RESOURCE_ATTRIBUTES", ""
     )
-    resource = Resource.create({} if path_params else {SERVICE_NAME: "tessera"})
+    resource = Resource.create({} if is_named else {SERVICE_NAME: "tessera"})
     provider = TracerProvider(resource=resource, shutdown_on_exit=False)  # `close` does this, with a timeout
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     return provider

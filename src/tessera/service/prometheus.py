@@ -9,8 +9,9 @@ Why: docs/decisions/service.md#metrics-and-traces
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
+from itertools import accumulate
 from typing import Any, Final
 
 from msgspec import Struct
@@ -89,8 +90,7 @@ class PrometheusExporter:
         queues: list[QueueConfig] = await self._engine.read(self._queues, caller, Nothing())
         times: TimeFigures = await self._engine.read(figures.of_time)
         snapshot = Snapshot(health, queues, times, self._admission.limit)
-        rendered: tuple[str, bytes] = await self._engine.compute(partial(self._render, snapshot, accept))
-        return rendered
+        return await self._engine.compute(partial(self._render, snapshot, accept))
 
     def _extra_gauges(self) -> Iterator[Gauge]:
         for source in self._gauge_sources:
@@ -164,22 +164,14 @@ class _StaticCollector:
 
 
 def _operation_metrics(metrics: Metrics) -> Iterator[Any]:
-    calls = _counter("tessera_verbs", "Operations called, by outcome.", ["verb", "outcome"])
-    counted = {**dict.fromkeys(ALERTING, 0), **metrics.outcomes}
-    for (verb, outcome), number in counted.items():
-        calls.add_metric([verb, outcome], number)
-    yield calls
+    calls = {**dict.fromkeys(ALERTING, 0), **metrics.outcomes}
+    yield _counter("tessera_verbs", "Operations called, by outcome.", ["verb", "outcome"], calls)
     help_text = "Time an operation spent in the engine, including the disk sync."
-    took = _histogram("tessera_verb_seconds", help_text, ["verb"])
-    for verb, histogram in list(metrics.latencies.items()):
-        _add(took, [verb], histogram, SECOND_US)
-    yield took
-    statuses = _counter(
-        "tessera_http_answers", "HTTP responses by status; 0 is a disconnect or a stream.", ["status"]
-    )
-    for status, number in list(metrics.statuses.items()):
-        statuses.add_metric([str(status)], number)
-    yield statuses
+    took = {(verb,): histogram for verb, histogram in list(metrics.latencies.items())}
+    yield _histogram("tessera_verb_seconds", help_text, ["verb"], took, SECOND_US)
+    help_text = "HTTP responses by status; 0 is a disconnect or a stream."
+    statuses = {(str(status),): number for status, number in list(metrics.statuses.items())}
+    yield _counter("tessera_http_answers", help_text, ["status"], statuses)
     yield _gauge("tessera_build_info", "The running version, as a label. Always 1.", 1, {"version": VERSION})
 
 
@@ -188,19 +180,15 @@ def _admission_metrics(admission: AdmissionQueue, limit: int) -> Iterator[Any]:
     yield _gauge("tessera_claims_running", "Claims running in the engine.", admission.running)
     yield _gauge("tessera_claims_in_line", "Claims waiting for admission.", admission.queued)
     yield _gauge("tessera_waiting", "Claims and reads that are long polling.", admission.parked)
-    rejected = _counter("tessera_claims_refused", "Claims rejected by admission control, by reason.", ["why"])
-    for reason, number in list(admission.rejected.items()):
-        rejected.add_metric([reason], number)
-    yield rejected
+    rejected = {(reason,): number for reason, number in list(admission.rejected.items())}
+    yield _counter(
+        "tessera_claims_refused", "Claims rejected by admission control, by reason.", ["why"], rejected
+    )
 
 
 def _engine_metrics(meter: EngineMetrics) -> Iterator[Any]:
-    batch_sizes = _histogram("tessera_commit_verbs", "Operations per commit.", [])
-    _add(batch_sizes, [], meter.batches, 1)
-    yield batch_sizes
-    syncs = _histogram("tessera_sync_seconds", "Duration of disk syncs.", [])
-    _add(syncs, [], meter.syncs, SECOND_US)
-    yield syncs
+    yield _histogram("tessera_commit_verbs", "Operations per commit.", [], {(): meter.batches}, 1)
+    yield _histogram("tessera_sync_seconds", "Duration of disk syncs.", [], {(): meter.syncs}, SECOND_US)
 
 
 def _store_metrics(snapshot: Snapshot, files: FileFigures | None) -> Iterator[Any]:
@@ -251,24 +239,25 @@ def _gauge(name: str, help_text: str, value: float, labels: dict[str, str] | Non
     return family
 
 
-def _counter(name: str, help_text: str, labels: list[str]) -> Any:
+def _counter(name: str, help_text: str, labels: list[str], series: Mapping[Any, int]) -> Any:
+    """Build a counter from its numbers by tuple of label values."""
     from prometheus_client.core import CounterMetricFamily
 
-    return CounterMetricFamily(name, help_text, labels=labels)
+    family = CounterMetricFamily(name, help_text, labels=labels)
+    for values, number in series.items():
+        family.add_metric(values, number)
+    return family
 
 
-def _histogram(name: str, help_text: str, labels: list[str]) -> Any:
+def _histogram(
+    name: str, help_text: str, labels: list[str], series: Mapping[Any, Histogram], unit: float
+) -> Any:
+    """Build a histogram with cumulative buckets from histograms by tuple of label values."""
     from prometheus_client.core import HistogramMetricFamily
 
-    return HistogramMetricFamily(name, help_text, labels=labels)
-
-
-def _add(family: Any, labels: list[str], histogram: Histogram, unit: float) -> None:
-    """Add a histogram to a metric family, converting its counts to cumulative buckets."""
-    buckets, cumulative = [], 0
-    counts, total = list(histogram.counts), histogram.total
-    for bound, count in zip([*histogram.bounds, float("inf")], counts, strict=True):
-        cumulative += count
-        text = "+Inf" if bound == float("inf") else repr(bound / unit)
-        buckets.append((text, cumulative))
-    family.add_metric(labels, buckets, total / unit)
+    family = HistogramMetricFamily(name, help_text, labels=labels)
+    for values, histogram in series.items():
+        counts, total = list(histogram.counts), histogram.total
+        bounds = [*(repr(bound / unit) for bound in histogram.bounds), "+Inf"]
+        family.add_metric(values, list(zip(bounds, accumulate(counts), strict=True)), total / unit)
+    return family

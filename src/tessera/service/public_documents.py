@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Final
 
 from tessera.core import guide
 from tessera.core.errors import MethodNotAllowed
@@ -10,43 +10,26 @@ from tessera.service import responses
 from tessera.service.builtin_routes import GUIDE, HEALTHZ, OPENAPI
 from tessera.service.cors import Cors
 from tessera.service.openapi import document
+from tessera.service.request import Request
 from tessera.service.request_parsing import check_no_key_in_query
 from tessera.service.responses import Response
 from tessera.storage.port import AsyncEngine
 
+DOCUMENT_PATHS: Final = (HEALTHZ, OPENAPI, GUIDE)
 _ALLOW: Final = "GET, HEAD, OPTIONS"
 _HEALTHY: Final = b'{"ok":true}'  # the store's health is at /v1/health
 
 
-class DocumentRequest(Protocol):
-    """The parts of a request that serving a document needs."""
-
-    method: str
-    query: bytes
-
-
-class Documents:
-    """The handler for the public documents."""
-
-    def __init__(self, engine: AsyncEngine, cors: Cors) -> None:
-        self._engine = engine
-        self._cors = cors
-
-    def __contains__(self, path: str) -> bool:
-        return path in (HEALTHZ, OPENAPI, GUIDE)
-
-    async def handle(self, path: str, request: DocumentRequest) -> Response:
-        """Serve a document. The OpenAPI document is built in a thread on first use, to keep the loop free."""
-        if (response := check_read_method(request, self._cors)) is not None:
-            return response
-        if path == GUIDE:
-            return responses.text(guide.MEDIA_TYPE, guide.text().encode())
-        return responses.document(
-            _HEALTHY if path == HEALTHZ else await self._engine.compute(document.encoded)
-        )
+async def serve_document(request: Request, engine: AsyncEngine, cors: Cors) -> Response:
+    """Serve a document. The OpenAPI document is built in a thread on first use, to keep the loop free."""
+    if (response := check_read_method(request, cors)) is not None:
+        return response
+    if request.path == GUIDE:
+        return responses.text(guide.MEDIA_TYPE, guide.text().encode())
+    return responses.document(_HEALTHY if request.path == HEALTHZ else await engine.compute(document.encoded))
 
 
-def check_read_method(request: DocumentRequest, cors: Cors) -> Response | None:
+def check_read_method(request: Request, cors: Cors) -> Response | None:
     """Return the response to OPTIONS, or None for GET and HEAD. Raise `MethodNotAllowed` otherwise."""
     if request.method == "OPTIONS":
         return cors.preflight(_ALLOW)

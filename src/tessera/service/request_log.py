@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import re
 from asyncio import AbstractEventLoop
+from contextlib import suppress
 from typing import Final, TextIO
 
 import msgspec
@@ -102,8 +103,6 @@ class RequestLog:
         lines, self._lines = self._lines, []
         if not lines:
             return
-        try:
+        with suppress(OSError, ValueError):
             self._stream.write("\n".join(lines) + "\n")
             self._stream.flush()
-        except (OSError, ValueError):
-            self._lines.clear()

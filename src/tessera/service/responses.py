@@ -26,10 +26,8 @@ NOSNIFF: Final = (b"x-content-type-options", b"nosniff")
 PLAIN: Final[Pairs] = [JSON, NO_STORE, NOSNIFF]
 
 _encode = msgspec.json.Encoder().encode
-REPLAYED_RESULTS: Final = (
-    models.EnqueuedBefore,
-    models.KnownJob,
-)  # results that created nothing, so get status 200
+# Results that created nothing, and so get status 200.
+REPLAYED_RESULTS: Final = (models.EnqueuedBefore, models.KnownJob)
 
 
 class ResponseWriter(Protocol):

@@ -36,11 +36,12 @@ from tessera.service.event_followers import EventStreams
 from tessera.service.fast_path import FastPath
 from tessera.service.key_cache import ANONYMOUS, KeyCache, bearer_token
 from tessera.service.mcp import ALLOW, PATHS, Mcp
+from tessera.service.mcp_calls import Calls
 from tessera.service.metrics import GONE, OK, Metrics
 from tessera.service.notifier import LOG, Notifier
 from tessera.service.pages.routes import Pages
 from tessera.service.prometheus import GaugeSource, PrometheusExporter
-from tessera.service.public_documents import Documents, check_read_method
+from tessera.service.public_documents import DOCUMENT_PATHS, check_read_method, serve_document
 from tessera.service.request import Request
 from tessera.service.request_log import RequestLog
 from tessera.service.request_parsing import (
@@ -84,7 +85,7 @@ class Service:
         self._routes = Routes(SURFACE.values())
         self._keys = KeyCache(engine, runtime)
         self._cors = Cors(settings.cors_origins)
-        self._documents = Documents(engine, self._cors)
+
         self._bodies = BodyReader()
         self._blobs = BlobRoutes(engine, self._bodies)
         self._pages = Pages(engine, self._keys, self._bodies, settings, runtime)
@@ -96,15 +97,8 @@ class Service:
         self.exporter = PrometheusExporter(
             engine, self._metrics, self._polling.admission, lambda: self._followers.count, gauge_sources
         )
-        self._mcp = Mcp(
-            self._routes,
-            settings,
-            self._authenticate,
-            self._body,
-            self._run_operation,
-            self._metrics.record_outcome,
-            spans,
-        )
+        calls = Calls(self._routes, self._run_operation, self._metrics.record_outcome, spans)
+        self._mcp = Mcp(calls, settings, self._authenticate, self._body)
         self._batches = asyncio.Semaphore(CONCURRENT_BATCHES)
         # Trace context belongs to an asyncio task, so tracing disables the fast path.
         self.fast_path = (
@@ -121,6 +115,7 @@ class Service:
                 runtime,
             )
         )
+        self.sample = self._pages.sample  # samples queue activity for the status board
         self.reject_malformed = self._tracker.reject_malformed
         engine.watch(self._on_commit)
 
@@ -134,10 +129,6 @@ class Service:
     def listening(self) -> AbstractContextManager[asyncio.Event]:
         """Return a context manager for an event that is set whenever the event log grows."""
         return self._notifier.listening(LOG)
-
-    async def sample(self) -> None:
-        """Sample queue activity for the status board."""
-        await self._pages.sample()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
@@ -168,9 +159,9 @@ class Service:
         path = request.path
         if path not in OPEN_PATHS:
             self._edge.check(request)
-        if path in self._documents:
+        if path in DOCUMENT_PATHS:
             request.route = path
-            return await self._documents.handle(path, request)
+            return await serve_document(request, self._engine, self._cors)
         if path == METRICS:
             request.route = METRICS
             return await self._serve_metrics(request)
@@ -197,10 +188,11 @@ class Service:
         target = route.target(request.method, fields)
         assert target is not None
         request.verb = target.row.name
-        caller = request.caller = await self._caller(request, target)
+        caller = ANONYMOUS if target.row.needs == "nothing" else await self._authenticate(request)
+        request.caller = caller
         if target.row.body == "bytes":
             params = params_from_url(target.row, path_params, fields, request.headers)
-            return await self._blobs.put(target, caller, params, request.headers, request.receive)
+            return await self._blobs.put(target, caller, params, request)
         if target.row.answer_body == "bytes":
             return await self._blobs.get(route, target, caller, (path_params, fields), request)
         params = await self._parse_params(request, target, path_params, fields)
@@ -214,9 +206,6 @@ class Service:
         grants.require_admin(caller)
         accept = (request.headers.last(b"accept") or b"").decode("latin-1")
         return responses.text(*await self.exporter.page(caller, accept))
-
-    async def _caller(self, request: Request, target: Target) -> Caller:
-        return ANONYMOUS if target.row.needs == "nothing" else await self._authenticate(request)
 
     async def _authenticate(self, request: Request) -> Caller:
         secret = bearer_token(request.headers)

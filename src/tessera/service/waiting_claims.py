@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Any
 
+from msgspec import Struct
+
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.errors import RateLimited, Unavailable
@@ -23,17 +25,14 @@ AttemptClaim = Callable[[Caller, Claim], Awaitable[Any]]
 Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None]  # queues, kinds, effects
 
 
-class Waiter:
+class Waiter(Struct, eq=False):
     """A waiting claim and the future that receives its result."""
 
-    __slots__ = ("caller", "future", "params", "timed_out", "trying")
-
-    def __init__(self, caller: Caller, params: Claim, future: asyncio.Future[Any]) -> None:
-        self.caller = caller
-        self.params = params
-        self.future = future
-        self.trying = False  # an attempt is in progress
-        self.timed_out = False  # the wait has timed out, so the current attempt is the last
+    caller: Caller
+    params: Claim
+    future: asyncio.Future[Any]
+    trying: bool = False  # an attempt is in progress
+    timed_out: bool = False  # the wait has timed out, so the current attempt is the last
 
 
 class WaitingClaims:

@@ -82,11 +82,12 @@ def text() -> str:
 
 
 def _path(route: Route, operations: Operations) -> dict[str, Any]:
-    found = {}
-    for method, by_flag in route.targets.items():
-        rows = [target.row for _, target in sorted(by_flag.items(), key=lambda item: item[0] or "")]
-        found[method.lower()] = operations.of(rows)
-    return found
+    return {
+        method.lower(): operations.of(
+            [by_flag[flag].row for flag in sorted(by_flag, key=lambda flag: flag or "")]
+        )
+        for method, by_flag in route.targets.items()
+    }
 
 
 def _builtin_operation(builtin: BuiltinRoute, responses: Responses) -> dict[str, Any]:

@@ -5,12 +5,9 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from msgspec import UNSET, UnsetType
-
 from tessera.service.openapi.field_texts import FIELDS, INFORMATIVE_FIELDS
-from tessera.service.openapi.schemas import Schema
+from tessera.service.openapi.schemas import NULL, Schema
 
-_NULL: Final[Schema] = {"type": "null"}
 _SAMPLE_STRINGS: Final = (
     "review",
     "ws_house",
@@ -39,30 +36,22 @@ class Examples:
         """Return an example response with every field."""
         return self._of(schema, is_request=False)
 
-    def field(self, name: str, schema: Schema) -> Any:
-        """Return an example value for the named field."""
-        example = self._documented_example(name, schema)
-        return self._of(schema, is_request=True) if example is UNSET else example
-
-    def _documented_example(self, name: str, schema: Schema) -> Any | UnsetType:
-        """Return the field's documented example, or UNSET if it has none that fits this schema's type."""
+    def field(self, name: str, schema: Schema, is_request: bool = True) -> Any:
+        """Return the field's documented example if it fits the schema, and otherwise a generated one."""
         doc = FIELDS.get(name)
         if doc is None or "const" in schema or not self._fits(doc.example, schema):
-            return UNSET
+            return self._of(schema, is_request)
         return doc.example
 
     def _of(self, schema: Schema, is_request: bool) -> Any:
         if "$ref" in schema:
             return self._of(self._schemas[schema["$ref"].rsplit("/", 1)[-1]], is_request)
         if "anyOf" in schema:
-            return None if _NULL in schema["anyOf"] else self._of(schema["anyOf"][0], is_request)
+            return None if NULL in schema["anyOf"] else self._of(schema["anyOf"][0], is_request)
         if "enum" in schema:
             return schema["enum"][0]
         if "const" in schema:
             return schema["const"]
-        return self._of_type(schema, is_request)
-
-    def _of_type(self, schema: Schema, is_request: bool) -> Any:
         types = _types(schema)
         if "null" in types:
             return None
@@ -84,16 +73,11 @@ class Examples:
             values = schema.get("additionalProperties")
             return {"review": self._of(values, is_request)} if values else {}
         required = set(schema.get("required", ()))
-        chosen = {
-            name: subschema
+        return {
+            name: self.field(name, subschema, is_request)
             for name, subschema in schema["properties"].items()
             if name in required or name in INFORMATIVE_FIELDS or not is_request
         }
-        result = {}
-        for name, subschema in chosen.items():
-            example = self._documented_example(name, subschema)
-            result[name] = self._of(subschema, is_request) if example is UNSET else example
-        return result
 
     def _fits(self, value: Any, schema: Schema) -> bool:
         """Return True if a value has the schema's type. Object properties are not checked."""

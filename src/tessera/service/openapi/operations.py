@@ -129,15 +129,11 @@ def _not_null(schema: Schema) -> Schema:
 
 def _summary(row: Row) -> str:
     """Return the first sentence of an operation's docstring, without the final period."""
-    return _docstring(row).partition(". ")[0].removesuffix(".")
+    return prose(row.verb).partition(". ")[0].removesuffix(".")
 
 
 def _text(row: Row) -> str:
-    return _docstring(row) if row.flag is None else f"With `{row.flag}`: {_lower(_docstring(row))}"
-
-
-def _docstring(row: Row) -> str:
-    return prose(row.verb)
+    return prose(row.verb) if row.flag is None else f"With `{row.flag}`: {_lower(prose(row.verb))}"
 
 
 def _lower(text: str) -> str:

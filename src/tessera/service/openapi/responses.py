@@ -123,7 +123,9 @@ class Responses:
             return _bytes(row)
         result_models = _result_models(row)
         text = " Or: ".join(map(prose, result_models))
-        content: dict[str, Any] = {JSON: self._document(self._schemas.for_response(result_models))}
+        schema = self._schemas.for_response(result_models)
+        example = Examples(self._schemas.definitions).for_response(schema)
+        content: dict[str, Any] = {JSON: {"schema": schema, "example": example}}
         if row.ask is ListEvents:
             content[EVENTS] = {
                 "schema": {
@@ -135,15 +137,11 @@ class Responses:
         found = {HTTPStatus(row.status): {"description": text, "headers": headers(), "content": content}}
         for kind in REPLAYED_RESULTS:
             if issubclass(kind, row.answer) and row.status != HTTPStatus.OK:
-                before = prose(kind)
-                found[HTTPStatus.OK] = {"description": before, "headers": headers(), "content": content}
+                found[HTTPStatus.OK] = {"description": prose(kind), "headers": headers(), "content": content}
         if issubclass(row.ask, Claim):
             description = "No task is available. Retry after the delay in `Retry-After`."
             found[HTTPStatus.NO_CONTENT] = {"description": description, "headers": headers("Retry-After")}
         return found
-
-    def _document(self, schema: Schema) -> dict[str, Any]:
-        return {"schema": schema, "example": Examples(self._schemas.definitions).for_response(schema)}
 
 
 def _result_models(row: Row) -> list[type[Any]]:
@@ -155,11 +153,8 @@ def _result_models(row: Row) -> list[type[Any]]:
     if row.answer.__struct_config__.tag is None:
         return [row.answer]
     annotation = get_type_hints(row.verb)["return"]
-    annotation = (
-        get_args(annotation)[-1]
-        if get_origin(annotation) is not None and not isinstance(annotation, UnionType)
-        else annotation
-    )
+    if get_origin(annotation) not in (None, UnionType):
+        annotation = get_args(annotation)[-1]
     return list(get_args(annotation)) or [row.answer]
 
 

@@ -14,7 +14,7 @@ from tessera.service.openapi.field_texts import FIELDS, text_of
 Schema = dict[str, Any]
 
 PROBLEM: Final = "Problem"
-_NULL: Final[Schema] = {"type": "null"}
+NULL: Final[Schema] = {"type": "null"}
 
 
 def pointer(name: str) -> Schema:
@@ -146,4 +146,4 @@ def nullable(schema: Schema) -> Schema:
     """Return a schema that also allows null."""
     if isinstance(schema.get("type"), str) and "enum" not in schema:
         return {**schema, "type": [schema["type"], "null"]}
-    return {"anyOf": [schema, _NULL]}
+    return {"anyOf": [schema, NULL]}

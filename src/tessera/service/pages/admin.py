@@ -8,19 +8,17 @@ from __future__ import annotations
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.access.models import KeyRef
-from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.core.limits import KEYS_SHOWN_MAX, NOTES_SHOWN_MAX
 from tessera.core.models import ListNames
 from tessera.core.states import STATE_NUMBER
-from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
 from tessera.queue.models import Cancel, QueueRef, TaskRef
 from tessera.queue.rows import Relative
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.changes import Changes
 from tessera.service.pages.charts import picture
+from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.lease_history import ENDS, leases_of
-from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 from tessera.triage.task_details import About, about
@@ -29,16 +27,13 @@ _STORY = Guarded(dashboard_queries.story, None)
 _ABOUT = Guarded(about, None)
 
 
-class Admin:
+class Admin(Handlers):
     """Handlers for task details, API keys and pausing queues."""
-
-    def __init__(self, actions: PageActions, attention_cache: AttentionCache, changes: Changes) -> None:
-        self._actions, self._attention, self._changes = actions, attention_cache, changes
 
     async def task(self, request: PageRequest) -> Response:
         """Show a task with its attempts, results, related tasks and events."""
         check_query(request.fields, "since", "did", "change")
-        params = dashboard_queries.TaskPageRequest(_task_id(request), _since(request.fields.get("since")))
+        params = dashboard_queries.TaskPageRequest(request.task_id(), _since(request.fields.get("since")))
         story: dashboard_queries.TaskPage = await self._actions.read(request, _STORY, params)
         details: About = await self._actions.read(request, _ABOUT, TaskRef(task_id=params.task_id))
         task = story.view
@@ -80,14 +75,13 @@ class Admin:
             notes=notes.notes,
             questions=questions.questions,
             since=params.since,
-            now=rfc3339(self._actions.runtime.now_us()),
             bulk_change=self._changes.find(request, request.fields.get("change")),
             this=path_of("admin", "tasks", task.task_id),
         )
 
     async def note(self, request: PageRequest) -> Response:
         """Add a note for the task's next worker."""
-        params = models.AddNote(text=request.form_value("text").strip() or "?", task_id=_task_id(request))
+        params = models.AddNote(text=request.form_value("text").strip() or "?", task_id=request.task_id())
         await self._actions.write(request, "note", params)
         return redirect(path_of("admin", "tasks", params.task_id or ""))
 
@@ -111,13 +105,13 @@ class Admin:
 
     async def cancel(self, request: PageRequest) -> Response:
         """Cancel a task and its unfinished descendants."""
-        params = Cancel(task_id=_task_id(request), reason=request.form_value("reason").replace("\r\n", "\n"))
+        params = Cancel(task_id=request.task_id(), reason=request.form_value("reason").replace("\r\n", "\n"))
         await self._actions.write(request, "cancel", params)
         return redirect(path_of("admin", "tasks", params.task_id, did="cancelled"))
 
     async def requeue(self, request: PageRequest) -> Response:
         """Requeue a dead or cancelled task, optionally with the tasks that died without its result."""
-        task_id, downstream = _task_id(request), bool(request.form_value("downstream"))
+        task_id, downstream = request.task_id(), bool(request.form_value("downstream"))
         task: models.TaskView = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
         if task.state == "cancelled" or downstream:
             params = models.RequeueTasks(task_ids=[task_id], downstream=downstream)
@@ -147,9 +141,7 @@ class Admin:
 
     async def revoke(self, request: PageRequest) -> Response:
         """Revoke an API key."""
-        await self._actions.write(
-            request, "revoke_key", models.convert({"key_id": request.path_params["key_id"]}, KeyRef)
-        )
+        await self._actions.write(request, "revoke_key", models.convert(request.path_params, KeyRef))
         return redirect(path_of("admin", "keys", did="revoked", after=request.fields.get("after")))
 
 
@@ -161,13 +153,6 @@ def _return_path(request: PageRequest) -> str:
 
 def _queue(request: PageRequest) -> QueueRef:
     return models.convert({"name": request.path_params["queue"]}, QueueRef)
-
-
-def _task_id(request: PageRequest) -> str:
-    task_id = request.path_params["task_id"]
-    if len(task_id) > 128:
-        raise NotFound("this task does not exist")
-    return task_id
 
 
 def _since(text: str | None) -> int | None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gzip
 import json
 import shlex
 from collections.abc import Callable, Iterator
@@ -14,17 +13,14 @@ from urllib.parse import urlencode
 from msgspec import Struct
 
 from tessera.service.openapi.document import document
-from tessera.service.pages.board import accepts_gzip
 from tessera.service.pages.page_request import (
-    HTML,
     POLICY,
-    SECURITY_HEADERS,
     PageActions,
     PageRequest,
+    PublicPage,
     check_query,
 )
-from tessera.service.pages.templates_rendering import page
-from tessera.service.responses import NO_STORE, Response
+from tessera.service.responses import Response
 
 _BASE: Final = "$TESSERA_STORE"
 # example query for operations that need one of several parameters
@@ -88,36 +84,29 @@ class Docs:
         """Show the request and response models."""
         return await self._serve(request, _models)
 
-    async def _serve(self, request: PageRequest, render: Callable[[], tuple[bytes, bytes]]) -> Response:
+    async def _serve(self, request: PageRequest, render: Callable[[], PublicPage]) -> Response:
         check_query(request.fields)
-        plain, gzipped = await self._actions.engine.compute(render)
-        headers = [HTML, NO_STORE, POLICY, *SECURITY_HEADERS, (b"vary", b"accept-encoding")]
-        if accepts_gzip(request):
-            return Response(HTTPStatus.OK, [*headers, (b"content-encoding", b"gzip")], gzipped)
-        return Response(HTTPStatus.OK, headers, plain)
+        rendered: PublicPage = await self._actions.engine.compute(render)
+        return rendered.response(request, POLICY)
 
 
 @cache
-def _operations() -> tuple[bytes, bytes]:
+def _operations() -> PublicPage:
     described = document()
     sections: dict[str, list[Operation]] = {}
     for path, methods in described["paths"].items():
         for method, operation in methods.items():
             sections.setdefault(operation["tags"][0], []).append(_operation(path, method, operation))
-    return _with_gzip(page("docs.html", info=described["info"], sections=sections))
+    return PublicPage("docs.html", info=described["info"], sections=sections)
 
 
 @cache
-def _models() -> tuple[bytes, bytes]:
+def _models() -> PublicPage:
     schemas = document()["components"]["schemas"]
     models = {
         name: (schema.get("description", ""), list(_fields(schema, ""))) for name, schema in schemas.items()
     }
-    return _with_gzip(page("models.html", models=models))
-
-
-def _with_gzip(plain: bytes) -> tuple[bytes, bytes]:
-    return plain, gzip.compress(plain, 6, mtime=0)
+    return PublicPage("models.html", models=models)
 
 
 def _operation(path: str, method: str, operation: dict[str, Any]) -> Operation:
@@ -238,29 +227,23 @@ def _bounds(schema: Schema) -> str:
 
 def curl(path: str, method: str, operation: dict[str, Any]) -> str:
     """Return an example curl command that uses `$TESSERA_STORE` as the URL and `$TESSERA_KEY` as the key."""
-    examples = {
-        parameter["name"]: str(parameter["example"])
-        for parameter in operation["parameters"]
-        if parameter.get("required")
-    }
-    address = path
-    for name, value in examples.items():
-        address = address.replace(f"{{{name}}}", value)
-    query = _ONE_OF.get(operation["operationId"], {}) | {
-        parameter["name"]: examples[parameter["name"]]
-        for parameter in operation["parameters"]
-        if parameter["in"] == "query" and parameter.get("required")
-    }
+    required = [parameter for parameter in operation["parameters"] if parameter.get("required")]
+    in_path, query, headers = (
+        {
+            parameter["name"]: str(parameter["example"])
+            for parameter in required
+            if parameter["in"] == location
+        }
+        for location in _LOCATIONS
+    )
+    address = path.format_map(in_path)
+    query = _ONE_OF.get(operation["operationId"], {}) | query
     address += f"?{urlencode(query)}" if query else ""
     argv = ["curl", "-sS", f'"{_BASE}{address}"']
     if operation["x-needs"] != "nothing":
         argv += ["-H", f'"{_KEY}"']
-    headers = [
-        parameter["name"]
-        for parameter in operation["parameters"]
-        if parameter["in"] == "header" and parameter.get("required")
-    ]
-    argv += [word for name in headers for word in ("-H", shlex.quote(f"{name.lower()}: {examples[name]}"))]
+    for name, value in headers.items():
+        argv += ["-H", shlex.quote(f"{name.lower()}: {value}")]
     for media_type, content in operation.get("requestBody", {}).get("content", {}).items():
         if "example" in content:
             body = json.dumps(content["example"], ensure_ascii=False)

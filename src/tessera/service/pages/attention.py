@@ -5,6 +5,7 @@ Every page shows its totals in the navigation bar.
 
 from __future__ import annotations
 
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -18,15 +19,17 @@ from tessera.core.decoding_errors import nearest
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import ATTENTION_CACHE_SECONDS, PARKED_SHOWN_MAX, SECOND_US
 from tessera.core.models import Nothing
+from tessera.core.states import STATES
+from tessera.core.timestamps import rfc3339
 from tessera.limits.stalled import STALLED_SECONDS
 from tessera.queue import dashboard_queries
-from tessera.service.pages.page_request import PageActions, PageRequest, render_in_thread
+from tessera.service.pages.page_request import PageActions, PageRequest, render
 from tessera.service.responses import Response
 from tessera.triage.queue_stats import resolved_dead
 
 CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
-_PARKED = Guarded(dashboard_queries.parked, None)
-_QUEUES = Guarded(dashboard_queries.every_queue, None)
+PARKED = Guarded(dashboard_queries.parked, None)
+QUEUES = Guarded(dashboard_queries.every_queue, None)
 SETTLED_DEAD = Guarded(resolved_dead, None)
 
 
@@ -82,11 +85,14 @@ class AttentionCache:
     async def page(
         self, request: PageRequest, template: str, status: int = HTTPStatus.OK, **context: Any
     ) -> Response:
-        """Render a page, including the attention counts for the navigation bar."""
+        """Render a page in a thread, because a large one would block the event loop.
+
+        The template also gets `attention`, for the navigation bar, and `now`, unless `context` sets it.
+        """
         attention = await self.summary(request)
-        return await render_in_thread(
-            self._actions, request, template, status, attention=attention, **context
-        )
+        context.setdefault("now", rfc3339(self._actions.runtime.now_us()))
+        rendering = partial(render, request, template, status, attention=attention, **context)
+        return await self._actions.engine.compute(rendering)
 
     async def summary(self, request: PageRequest, *, refresh: bool = False) -> Attention:
         """Return the summary for the signed-in key's queues. `refresh` bypasses the cache."""
@@ -126,11 +132,11 @@ class AttentionCache:
     async def _load(self, request: PageRequest) -> Attention:
         failures: models.FailureGroups = await self._actions.read(request, "failures", models.AskFailures())
         questions: dashboard_queries.ParkedTasks = await self._actions.read(
-            request, _PARKED, dashboard_queries.AskParked()
+            request, PARKED, dashboard_queries.AskParked()
         )
         workers: models.Workers = await self._actions.read(request, "workers", models.AskWorkers())
         health: models.Health = await self._actions.read(request, "health", Nothing())
-        queues: list[models.QueueConfig] = await self._actions.read(request, _QUEUES, Nothing())
+        queues: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())
         paused = {queue.name for queue in queues if queue.paused}
         settled: dict[str, int] = await self._actions.read(request, SETTLED_DEAD, None)
         covered = {
@@ -152,7 +158,7 @@ class AttentionCache:
             stalled_queues=sorted(stalled_queues, key=lambda queue: -queue.seconds),
             paused=paused,
             lapsed_workers=[worker for worker in workers.workers if worker.lapsed_at and not worker.tasks],
-            health=models.Health(health.db_ok, health.version, health.time, health.reaper_last_run, covered),
+            health=replace(health, queues=covered),
             as_of=failures.as_of,
         )
 
@@ -164,6 +170,11 @@ def without_resolved_dead(
     return {
         name: replace(queue, dead=max(0, queue.dead - settled.get(name, 0))) for name, queue in queues.items()
     }
+
+
+def totals_by_state(queues: dict[str, models.QueueHealth]) -> dict[str, int]:
+    """Return the number of tasks in each state, summed over the queues."""
+    return {state: sum(getattr(queue, state) for queue in queues.values()) for state in STATES}
 
 
 def _may_answer(request: PageRequest, question: models.Question) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
@@ -22,6 +23,15 @@ from tessera.triage.bulk_requeue import BulkRequeue
 log = logging.getLogger("tessera.service")
 UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, so they cannot start meanwhile
 WAIT_SECONDS: Final = 1.5  # how long to wait for a change before showing it as in progress
+
+
+# The field of each operation's result that lists the changed tasks.
+_CHANGED_FIELD: Final = {
+    "requeue_tasks": "requeued",
+    "cancel_tasks": "cancelled",
+    "dismiss_tasks": "dismissed",
+    "edit_tasks": "edited",
+}
 
 
 class Progress(Struct):
@@ -74,9 +84,6 @@ class Changes:
     async def requeue(self, request: PageRequest, selection: models.TaskFilter | Sequence[str]) -> Progress:
         """Requeue the listed tasks, or all dead or cancelled tasks that match a filter."""
 
-        async def apply_batch(progress: Progress, batch: list[str]) -> None:
-            await self._requeue(request, progress, batch)
-
         async def everything() -> AsyncIterator[list[str]]:
             yield [
                 task_id
@@ -84,15 +91,13 @@ class Changes:
                 for task_id in batch
             ]
 
-        return await self._start(request, "requeue", everything(), apply_batch)
+        return await self._start(request, "requeue", everything(), partial(self._requeue, request))
 
     async def _requeue(self, request: PageRequest, progress: Progress, task_ids: list[str]) -> None:
         bulk = BulkRequeue(task_ids, progress.change_id)
         while (fields := bulk.next_request()) is not None:
             params = models.RequeueTasks(**fields)
-            result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
-            bulk.record(result)
-            _record_batch(progress, result.change_id, len(result.requeued), result.passed_over)
+            bulk.record(await self._write(request, progress, "requeue_tasks", params))
         progress.warnings += (bulk.result().warnings or {}).values()
 
     async def cancel(
@@ -102,8 +107,7 @@ class Changes:
 
         async def apply_batch(progress: Progress, batch: list[str]) -> None:
             params = models.CancelTasks(task_ids=batch, reason=reason, change_id=progress.change_id)
-            result: models.CancelledTasks = await self._actions.write(request, "cancel_tasks", params)
-            _record_batch(progress, result.change_id, len(result.cancelled), result.passed_over)
+            await self._write(request, progress, "cancel_tasks", params)
 
         return await self._start(
             request, "cancel", self._selected_batches(request, selection, UNFINISHED), apply_batch
@@ -114,8 +118,7 @@ class Changes:
 
         async def apply_batch(progress: Progress, batch: list[str]) -> None:
             params = models.DismissTasks(task_ids=batch, change_id=progress.change_id)
-            result: models.Dismissed = await self._actions.write(request, "dismiss_tasks", params)
-            _record_batch(progress, result.change_id, len(result.dismissed), result.passed_over)
+            await self._write(request, progress, "dismiss_tasks", params)
 
         return await self._start(
             request,
@@ -132,8 +135,7 @@ class Changes:
         async def apply_batch(progress: Progress, batch: list[str]) -> None:
             body = {"task_ids": batch, "change_id": progress.change_id, **edits}
             params = models.decode(strict_json(body), models.EditTasks)
-            result: models.Edited = await self._actions.write(request, "edit_tasks", params)
-            _record_batch(progress, result.change_id, len(result.edited), result.passed_over)
+            await self._write(request, progress, "edit_tasks", params)
 
         # validate before starting
         models.decode(strict_json({"task_ids": ["any"], **edits}), models.EditTasks)
@@ -149,28 +151,28 @@ class Changes:
                 await self._requeue(request, progress, batch[1:])
             elif batch[0] == _DISMISSED:
                 undismiss = models.DismissTasks(task_ids=batch[1:], dismissed=False)
-                undismissed: models.Dismissed = await self._actions.write(request, "dismiss_tasks", undismiss)
-                _record_batch(
-                    progress, undismissed.change_id, len(undismissed.dismissed), undismissed.passed_over
-                )
+                await self._write(request, progress, "dismiss_tasks", undismiss)
             elif batch[0] == _EDITED:
                 restore = models.EditTasks(task_ids=batch[1:], undo=change_id)
-                restored: models.Edited = await self._actions.write(request, "edit_tasks", restore)
-                _record_batch(progress, restored.change_id, len(restored.edited), restored.passed_over)
+                await self._write(request, progress, "edit_tasks", restore)
             else:
                 cancel_new = models.CancelTasks(
                     task_ids=batch[1:], reason=f"undone: {change_id}", unstarted=True
                 )
-                cancelled_new: models.CancelledTasks = await self._actions.write(
-                    request, "cancel_tasks", cancel_new
-                )
-                _record_batch(
-                    progress, cancelled_new.change_id, len(cancelled_new.cancelled), cancelled_new.passed_over
-                )
+                await self._write(request, progress, "cancel_tasks", cancel_new)
 
         for change in self._progress.values():
             change.undone = change.undone or change.change_id == change_id
         return await self._start(request, "undo", self._affected_batches(request, change_id), apply_batch)
+
+    async def _write(self, request: PageRequest, progress: Progress, operation: str, params: Any) -> Any:
+        """Run a bulk operation on one batch, add its result to `progress` and return the result."""
+        result = await self._actions.write(request, operation, params)
+        progress.change_id = progress.change_id or result.change_id
+        progress.done += len(getattr(result, _CHANGED_FIELD[operation]))
+        progress.passed_over += len(result.passed_over)
+        progress.why = next(iter(result.passed_over.values()), progress.why)
+        return result
 
     async def _start(
         self,
@@ -264,10 +266,3 @@ _CANCELLED, _DISMISSED, _EDITED, _NEW = "cancelled", "dismissed", "edited", "new
 def _split(task_ids: Sequence[str]) -> list[list[str]]:
     size = TASKS_PER_CHANGE_MAX
     return [list(task_ids[start : start + size]) for start in range(0, len(task_ids), size)]
-
-
-def _record_batch(progress: Progress, change_id: str, done: int, passed_over: dict[str, str]) -> None:
-    progress.change_id = progress.change_id or change_id
-    progress.done += done
-    progress.passed_over += len(passed_over)
-    progress.why = next(iter(passed_over.values()), progress.why)

@@ -82,9 +82,11 @@ def picture(task: Relative, relatives: Sequence[Relative], edges: Iterable[EdgeR
         for member in [*relatives, task]
         if member.parent in nodes and member.serial in nodes and member.parent is not None
     ]
-    for edge in edges:
-        if edge.dependency in nodes and edge.dependent in nodes:
-            lines.append(_line(nodes[edge.dependency], nodes[edge.dependent], depends=True))
+    lines += [
+        _line(nodes[edge.dependency], nodes[edge.dependent], depends=True)
+        for edge in edges
+        if edge.dependency in nodes and edge.dependent in nodes
+    ]
     width = 2 * MARGIN + (len(columns) - 1) * COLUMN + NODE_WIDTH + LOOP
     return Picture(list(nodes.values()), lines, width, 2 * MARGIN + (tallest - 1) * ROW + NODE_HEIGHT)
 

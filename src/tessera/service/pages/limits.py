@@ -8,25 +8,21 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.time_parsing import seconds
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 
 _SCOPE_FIELDS: Final = ("kind", "resource")
 
 
-class LimitPages:
+class LimitPages(Handlers):
     """Handlers for viewing and changing a queue's limits."""
-
-    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
-        self._actions, self._attention = actions, attention_cache
 
     async def show(self, request: PageRequest) -> Response:
         """Show the limits, their current use, any pauses, and the number of tasks held back."""
         check_query(request.fields, "after")
-        queue, after = request.path_params["queue"], request.fields.get("after")
-        params = {"queue": queue} if after is None else {"queue": queue, "after": after}
+        params = request.path_params | request.fields
         found: models.Limits = await self._actions.read(
             request, "limits", models.convert(params, models.AskLimits)
         )
@@ -60,7 +56,7 @@ class LimitPages:
 def _params_from_form(request: PageRequest, model: Any, **fields: object) -> Any:
     """Build a request for the queue, or for the kind or resource named in the form."""
     scope = {name: value for name in _SCOPE_FIELDS if (value := request.form_value(name).strip())}
-    return models.decode(strict_json({"queue": request.path_params["queue"], **scope, **fields}), model)
+    return models.decode(strict_json({**request.path_params, **scope, **fields}), model)
 
 
 def _number(request: PageRequest, name: str) -> int:

@@ -2,42 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from tessera import models
 from tessera.access import grants
-from tessera.access.guard import Guarded
 from tessera.core.models import Nothing
-from tessera.core.states import STATES
-from tessera.core.timestamps import rfc3339
-from tessera.queue import dashboard_queries
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.changes import Changes
-from tessera.service.pages.page_request import PageActions, PageRequest, check_query
+from tessera.service.pages.attention import QUEUES, totals_by_state
+from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.pages.time_ranges import SPANS, since
 from tessera.service.responses import Response
 
-_QUEUES: Final = Guarded(dashboard_queries.every_queue, None)
 
-
-class Overview:
+class Overview(Handlers):
     """Handlers for the pages that summarise the whole store."""
-
-    def __init__(self, actions: PageActions, attention_cache: AttentionCache, changes: Changes) -> None:
-        self._actions, self._attention, self._changes = actions, attention_cache, changes
 
     async def show(self, request: PageRequest) -> Response:
         """Show what needs attention, and task counts by state."""
         check_query(request.fields, "change")
         attention = await self._attention.summary(request, refresh=True)
-        sums = {
-            state: sum(getattr(queue, state) for queue in attention.health.queues.values())
-            for state in STATES
-        }
+
         return await self._attention.page(
             request,
             "overview.html",
-            sums=sums,
+            sums=totals_by_state(attention.health.queues),
             latest=self._changes.latest(request),
             bulk_change=self._changes.find(request, request.fields.get("change")),
             now=attention.as_of,
@@ -52,7 +38,6 @@ class Overview:
             request,
             "workers.html",
             found=found,
-            now=rfc3339(self._actions.runtime.now_us()),
             working=[worker for worker in found.workers if worker.tasks],
             lapsed=[worker for worker in found.workers if not worker.tasks],
         )
@@ -61,7 +46,7 @@ class Overview:
         """Show the queues that the key can access, those with the most dead tasks first."""
         check_query(request.fields, "change")
         attention = await self._attention.summary(request, refresh=True)
-        queues: list[models.QueueConfig] = await self._actions.read(request, _QUEUES, Nothing())
+        queues: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())
         known = attention.health.queues
         covered = [
             config

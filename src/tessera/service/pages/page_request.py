@@ -2,25 +2,26 @@
 
 from __future__ import annotations
 
+import gzip
 import hashlib
 import re
 from collections.abc import Mapping
-from functools import partial
 from http import HTTPStatus
-from typing import Any, Final, Protocol
+from typing import Any, Final
 from urllib.parse import parse_qsl
 
 from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.access.key_lookup import digest
 from tessera.access.rows import KeyRow
-from tessera.core.errors import Forbidden, InvalidRequest, UnsupportedMedia
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.service.key_cache import KeyCache
 from tessera.service.pages.sessions import Session, Sessions, tokens_equal
 from tessera.service.pages.templates_rendering import page
-from tessera.service.request_parsing import BodyReader, Headers, Receive, Scope
+from tessera.service.request import Request
+from tessera.service.request_parsing import BodyReader
 from tessera.service.responses import NO_STORE, NOSNIFF, Pairs, Response
 from tessera.storage.port import AsyncEngine, Transaction
 from tessera.surface import SURFACE
@@ -48,23 +49,12 @@ _KEY = re.compile(r"tessera_[A-Za-z0-9_-]{16,}")
 _COOKIE = re.compile(r"[A-Za-z0-9_-]{20,80}\Z")
 
 
-class HttpRequest(Protocol):
-    """The parts of an HTTP request that a page needs."""
-
-    method: str
-    query: bytes
-    headers: Headers
-    receive: Receive
-    scope: Scope
-    caller: Caller | None
-
-
 class PageRequest:
     """A request to the web UI, with its query, form and session."""
 
     __slots__ = ("address", "area", "fields", "form", "http", "path_params", "secret", "secure", "session")
 
-    def __init__(self, http: HttpRequest, area: str, path_params: dict[str, str], address: str) -> None:
+    def __init__(self, http: Request, area: str, path_params: dict[str, str], address: str) -> None:
         self.http = http
         self.area = area
         self.path_params = path_params
@@ -79,6 +69,13 @@ class PageRequest:
         """Return a form field's value, or an empty string if it is missing or repeated."""
         values = self.form.get(name, [])
         return values[0] if len(values) == 1 else ""
+
+    def task_id(self) -> str:
+        """Return the task id in the path. Raise `NotFound` if it is too long to be one."""
+        task_id = self.path_params["task_id"]
+        if len(task_id) > 128:
+            raise NotFound("this task does not exist")
+        return task_id
 
     @property
     def caller(self) -> Caller:
@@ -203,11 +200,21 @@ def render(
     return Response(status, headers, body)
 
 
-async def render_in_thread(
-    actions: PageActions, request: PageRequest, template: str, status: int = HTTPStatus.OK, **context: Any
-) -> Response:
-    """Render a potentially large page in a thread, so that it does not block the event loop."""
-    return await actions.engine.compute(partial(render, request, template, status, **context))
+class PublicPage:
+    """A page that is the same for every visitor, rendered once in plain and gzipped form."""
+
+    def __init__(self, template: str, **context: Any) -> None:
+        self._plain = page(template, **context)
+        self._gzipped = gzip.compress(self._plain, 6, mtime=0)
+
+    def response(self, request: PageRequest, policy: tuple[bytes, bytes]) -> Response:
+        """Return the page with a content security policy, gzipped if the browser accepts that."""
+        headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"vary", b"accept-encoding")]
+        accepted = request.http.headers.last(b"accept-encoding") or b""
+        parts = [part.strip().split(b";") for part in accepted.lower().split(b",")]
+        if any(part[0].strip() == b"gzip" and b"q=0" not in b"".join(part[1:]).split() for part in parts):
+            return Response(HTTPStatus.OK, [*headers, (b"content-encoding", b"gzip")], self._gzipped)
+        return Response(HTTPStatus.OK, headers, self._plain)
 
 
 def redirect(path: str, extra_headers: Pairs | None = None) -> Response:

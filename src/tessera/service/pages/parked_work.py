@@ -10,34 +10,30 @@ from msgspec.json import encode
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.core.errors import InvalidRequest, NotFound
-from tessera.core.timestamps import rfc3339
+from tessera.core.errors import InvalidRequest
 from tessera.queue import dashboard_queries
 from tessera.queue.models import Resume, TaskRef
 from tessera.service.pages import schema_form
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.service.pages.attention import PARKED
+from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of, seconds_between
 from tessera.service.responses import Response
 
-_PARKED = Guarded(dashboard_queries.parked, None)
 _PARKED_TASK = Guarded(dashboard_queries.parked_task, None)
 _MODES = ("fields", "text", "json")
 NULL: Final = b"null"
 
 
-class Work:
+class Work(Handlers):
     """Handlers for listing and answering parked tasks and questions."""
-
-    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
-        self._actions, self._attention = actions, attention_cache
 
     async def tasks(self, request: PageRequest) -> Response:
         """List the parked tasks and questions that the signed-in key may answer."""
         check_query(request.fields, "queue", "resumed")
         queue = request.fields.get("queue") or None
         found: dashboard_queries.ParkedTasks = await self._actions.read(
-            request, _PARKED, dashboard_queries.AskParked(queue)
+            request, PARKED, dashboard_queries.AskParked(queue)
         )
         return await self._attention.page(
             request,
@@ -46,7 +42,6 @@ class Work:
             queue=queue,
             resumed=request.fields.get("resumed"),
             open_questions=await self._attention.open_questions(request, queue),
-            now=rfc3339(self._actions.runtime.now_us()),
         )
 
     async def task(self, request: PageRequest) -> Response:
@@ -61,9 +56,10 @@ class Work:
         """Resume a parked task with the submitted answer."""
         mode = request.form_value("mode")
         try:
+            fields = _fields(await self._load_task(request)) if mode == "fields" else None
             params = Resume(
                 task_id=request.path_params["task_id"],
-                input=Raw(await self._input(request, mode)),
+                input=Raw(_answer_json(request, mode, fields)),
                 park=_park(request),
             )
             task: models.TaskView = await self._actions.write(request, "resume", params)
@@ -91,9 +87,8 @@ class Work:
         return redirect(path_of("work", "questions", params.question_id))
 
     async def _load_question(self, request: PageRequest) -> models.Question:
-        params = models.convert({"question_id": request.path_params["question_id"]}, models.QuestionRef)
-        found: models.Question = await self._actions.read(request, "question", params)
-        return found
+        params = models.convert(request.path_params, models.QuestionRef)
+        return await self._actions.read(request, "question", params)
 
     async def _question(self, request: PageRequest, mode: str | None, form_error: str | None) -> Response:
         question = await self._load_question(request)
@@ -110,20 +105,10 @@ class Work:
             form_error=form_error,
             given=request.form,
             entered=request.form_value("input"),
-            now=rfc3339(self._actions.runtime.now_us()),
         )
 
-    async def _input(self, request: PageRequest, mode: str) -> bytes:
-        """Return the submitted input for a parked task as JSON."""
-        fields = _fields(await self._load_task(request)) if mode == "fields" else None
-        return _answer_json(request, mode, fields)
-
     async def _load_task(self, request: PageRequest) -> dashboard_queries.ParkedTask:
-        params = TaskRef(task_id=request.path_params["task_id"])
-        if len(params.task_id) > 128:
-            raise NotFound("this task does not exist")
-        found: dashboard_queries.ParkedTask = await self._actions.read(request, _PARKED_TASK, params)
-        return found
+        return await self._actions.read(request, _PARKED_TASK, TaskRef(task_id=request.task_id()))
 
     async def _form(self, request: PageRequest, mode: str | None, form_error: str | None) -> Response:
         """Render a parked task's form, keeping the submitted values if there is an error.

@@ -6,26 +6,22 @@ from typing import Final
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.core.timestamps import rfc3339
 from tessera.handover.notes import notes_on_queue
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 
 _NOTES: Final = Guarded(notes_on_queue, None)
 
 
-class QueuePage:
+class QueuePage(Handlers):
     """Handlers for a queue's page and its forms."""
-
-    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
-        self._actions, self._attention = actions, attention_cache
 
     async def show(self, request: PageRequest) -> Response:
         """Show a queue's task counts, instructions and notes."""
         check_query(request.fields)
-        params = models.convert({"queue": request.path_params["queue"]}, models.AskInstructions)
+        params = models.convert(request.path_params, models.AskInstructions)
         found: models.QueueInstructions = await self._actions.read(request, "instructions", params)
         notes: list[models.Note] = await self._actions.read(request, _NOTES, params)
         attention = await self._attention.summary(request, refresh=True)
@@ -38,18 +34,17 @@ class QueuePage:
             instructions=found.instructions,
             notes=notes,
             this=path_of("admin", "queues", params.queue),
-            now=rfc3339(self._actions.runtime.now_us()),
         )
 
     async def note(self, request: PageRequest) -> Response:
         """Add a note for all of the queue's workers."""
-        fields = {"queue": request.path_params["queue"], "text": _text(request)}
+        fields = {**request.path_params, "text": _text(request)}
         await self._actions.write(request, "note", models.convert(fields, models.AddNote))
         return redirect(path_of("admin", "queues", request.path_params["queue"]))
 
     async def instruct(self, request: PageRequest) -> Response:
         """Set the instructions for a queue, or for one kind of task in it."""
-        fields = {"queue": request.path_params["queue"], "text": _text(request)}
+        fields = {**request.path_params, "text": _text(request)}
         if kind := request.form_value("kind").strip():
             fields["kind"] = kind
         params = models.convert(fields, models.SetInstructions)

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from tessera import models
 from tessera.core.models import Nothing
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 
 SORTS = ("tasks", "outputs", "events", "items", "records", "objects")
 
 
-class RetentionPage:
+class RetentionPage(Handlers):
     """Handlers for viewing and changing retention periods."""
-
-    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
-        self._actions, self._attention = actions, attention_cache
 
     async def show(self, request: PageRequest) -> Response:
         """List the retention periods, and preview what the one in the query would delete."""

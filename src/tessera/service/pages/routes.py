@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from typing import Final
 
@@ -27,7 +27,7 @@ from tessera.service.pages.board import Board
 from tessera.service.pages.changes import Changes
 from tessera.service.pages.limits import LimitPages
 from tessera.service.pages.overview import Overview
-from tessera.service.pages.page_request import HttpRequest, PageActions, PageRequest, redirect, render
+from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render
 from tessera.service.pages.parked_work import Work
 from tessera.service.pages.queue_page import QueuePage
 from tessera.service.pages.retention import RetentionPage
@@ -35,12 +35,14 @@ from tessera.service.pages.schedules import SchedulePages
 from tessera.service.pages.sign_in import SignIn
 from tessera.service.pages.tasks import Tasks
 from tessera.service.pages.templates_rendering import static
+from tessera.service.request import Request
 from tessera.service.request_parsing import BodyReader, check_no_key_in_query, query_fields
 from tessera.service.responses import NOSNIFF, Pairs, Response, no_content
 from tessera.service.routes import matched
 from tessera.storage.port import AsyncEngine
 
 Handler = Callable[[PageRequest], Awaitable[Response]]
+_AREAS: Final = ("/admin", "/board", "/docs", "/work")
 _STATIC: Final = {
     "style.css": b"text/css; charset=utf-8",
     "live.js": b"text/javascript; charset=utf-8",
@@ -53,10 +55,14 @@ class PageRoute(Struct, frozen=True):
     """A page's path and handlers. Unless `open` is set, the page requires a session."""
 
     template: str
-    area: str
     get: Handler | None = None
     post: Handler | None = None
     open: bool = False
+
+    @property
+    def area(self) -> str:
+        """The part of the web UI that the page belongs to. The root and static files belong to the board."""
+        return next((area for area in _AREAS if self.template.startswith(area)), "/board")
 
     @property
     def allow(self) -> str:
@@ -73,51 +79,59 @@ class Pages:
     ) -> None:
         actions = self._actions = PageActions(engine, keys, bodies, settings, runtime)
         self._sign_in = SignIn(actions)
-        self._board = Board(actions)
-        self._docs = Docs(actions)
-        attention_cache, changes = AttentionCache(actions), Changes(actions)
-        self._attention = attention_cache
-        retention = RetentionPage(actions, attention_cache)
+        self._attention = AttentionCache(actions)
+        board, docs = Board(actions), Docs(actions)
+        shared = actions, self._attention, Changes(actions)
+        work, admin, overview, tasks = Work(*shared), Admin(*shared), Overview(*shared), Tasks(*shared)
+        queue, limits = QueuePage(*shared), LimitPages(*shared)
+        schedules, retention = SchedulePages(*shared), RetentionPage(*shared)
         routes = [
-            *self._routes(Work(actions, attention_cache), Admin(actions, attention_cache, changes)),
-            *_schedule_routes(SchedulePages(actions, attention_cache)),
-            PageRoute("/admin/retention", "/admin", get=retention.show),
-            PageRoute("/admin/retention/set", "/admin", post=retention.set),
-            PageRoute("/admin/retention/drop", "/admin", post=retention.drop),
-            *_queue_routes(QueuePage(actions, attention_cache)),
-            *_limit_routes(LimitPages(actions, attention_cache)),
-            *_overview_routes(
-                Overview(actions, attention_cache, changes), Tasks(actions, attention_cache, changes)
-            ),
+            PageRoute("/", get=_to_the_board, open=True),
+            PageRoute("/board", get=board.show, open=True),
+            PageRoute("/docs", get=docs.operations, open=True),
+            PageRoute("/docs/models", get=docs.models, open=True),
+            PageRoute("/work/sign-in", post=self._sign_in.sign_in, open=True),
+            PageRoute("/work/sign-out", post=self._sign_in.sign_out),
+            PageRoute("/admin/sign-in", post=self._sign_in.sign_in, open=True),
+            PageRoute("/admin/sign-out", post=self._sign_in.sign_out),
+            PageRoute("/work", get=work.tasks),
+            PageRoute("/work/questions/{question_id}", get=work.question, post=work.answer),
+            PageRoute("/work/tasks/{task_id}", get=work.task, post=work.resume),
+            PageRoute("/admin/tasks/{task_id}", get=admin.task),
+            PageRoute("/admin/tasks/{task_id}/cancel", post=admin.cancel),
+            PageRoute("/admin/tasks/{task_id}/requeue", post=admin.requeue),
+            PageRoute("/admin/tasks/{task_id}/note", post=admin.note),
+            PageRoute("/admin/queues/{queue}/pause", post=admin.pause),
+            PageRoute("/admin/queues/{queue}/resume", post=admin.resume),
+            PageRoute("/admin/keys", get=admin.keys),
+            PageRoute("/admin/keys/{key_id}/revoke", post=admin.revoke),
+            PageRoute("/admin/schedules", get=schedules.show, post=schedules.define),
+            PageRoute("/admin/schedules/{name}/pause", post=schedules.pause),
+            PageRoute("/admin/schedules/{name}/resume", post=schedules.resume),
+            PageRoute("/admin/schedules/{name}/run", post=schedules.run),
+            PageRoute("/admin/schedules/{name}/remove", post=schedules.remove),
+            PageRoute("/admin/retention", get=retention.show),
+            PageRoute("/admin/retention/set", post=retention.set),
+            PageRoute("/admin/retention/drop", post=retention.drop),
+            PageRoute("/admin/queues/{queue}", get=queue.show),
+            PageRoute("/admin/queues/{queue}/note", post=queue.note),
+            PageRoute("/admin/queues/{queue}/instructions", post=queue.instruct),
+            PageRoute("/admin/queues/{queue}/limits", get=limits.show, post=limits.define),
+            PageRoute("/admin/queues/{queue}/limits/remove", post=limits.define),
+            PageRoute("/admin/queues/{queue}/limits/pause", post=limits.pause),
+            PageRoute("/admin", get=overview.show),
+            PageRoute("/admin/tasks", get=tasks.show),
+            PageRoute("/admin/changes", post=tasks.change),
+            PageRoute("/admin/changes/{change_id}/undo", post=tasks.undo),
+            PageRoute("/admin/workers", get=overview.workers),
+            PageRoute("/admin/queues", get=overview.queues),
+            PageRoute("/admin/costs", get=overview.costs),
             *map(_static, _STATIC),
         ]
         self._fixed = {route.template: route for route in routes if "{" not in route.template}
         self._templated = [(route.template.split("/"), route) for route in routes if "{" in route.template]
-        self._fallbacks = {
-            area: PageRoute(area + "/{nothing}", area, get=_not_found, open=True)
-            for area in sorted({route.area for route in routes})
-        }
-        self.sample = self._board.sample
-
-    def _routes(self, work: Work, admin: Admin) -> Iterable[PageRoute]:
-        yield PageRoute("/", "/board", get=_to_the_board, open=True)
-        yield PageRoute("/board", "/board", get=self._board.show, open=True)
-        yield PageRoute("/docs", "/docs", get=self._docs.operations, open=True)
-        yield PageRoute("/docs/models", "/docs", get=self._docs.models, open=True)
-        for area in ("/work", "/admin"):
-            yield PageRoute(f"{area}/sign-in", area, post=self._sign_in.sign_in, open=True)
-            yield PageRoute(f"{area}/sign-out", area, post=self._sign_in.sign_out)
-        yield PageRoute("/work", "/work", get=work.tasks)
-        yield PageRoute("/work/questions/{question_id}", "/work", get=work.question, post=work.answer)
-        yield PageRoute("/work/tasks/{task_id}", "/work", get=work.task, post=work.resume)
-        yield PageRoute("/admin/tasks/{task_id}", "/admin", get=admin.task)
-        yield PageRoute("/admin/tasks/{task_id}/cancel", "/admin", post=admin.cancel)
-        yield PageRoute("/admin/tasks/{task_id}/requeue", "/admin", post=admin.requeue)
-        yield PageRoute("/admin/tasks/{task_id}/note", "/admin", post=admin.note)
-        yield PageRoute("/admin/queues/{queue}/pause", "/admin", post=admin.pause)
-        yield PageRoute("/admin/queues/{queue}/resume", "/admin", post=admin.resume)
-        yield PageRoute("/admin/keys", "/admin", get=admin.keys)
-        yield PageRoute("/admin/keys/{key_id}/revoke", "/admin", post=admin.revoke)
+        self._fallbacks = {area: PageRoute(area + "/{nothing}", get=_not_found, open=True) for area in _AREAS}
+        self.sample = board.sample
 
     def find(self, raw_path: str) -> tuple[PageRoute, dict[str, str]] | None:
         """Return the route and path parameters for a percent-encoded path, or None.
@@ -134,7 +148,7 @@ class Pages:
         return None if fallback is None else (fallback, {})
 
     async def handle(
-        self, http: HttpRequest, route: PageRoute, path_params: dict[str, str], address: str
+        self, http: Request, route: PageRoute, path_params: dict[str, str], address: str
     ) -> Response:
         """Handle a page request, rendering any error as a page."""
         request = PageRequest(http, route.area, path_params, address)
@@ -142,11 +156,9 @@ class Pages:
             check_no_key_in_query(http.query)
             request.fields = query_fields(http.query)
             return await self._dispatch(request, route)
-        except Unauthorized as error:
-            if request.session is not None:
-                return self._sign_in.session_expired(request)
-            return _error_page(request, error)
         except TesseraError as error:
+            if isinstance(error, Unauthorized) and request.session is not None:
+                return self._sign_in.session_expired(request)
             return _error_page(request, error)
 
     async def _dispatch(self, request: PageRequest, route: PageRoute) -> Response:
@@ -183,37 +195,6 @@ class Pages:
         return await handler(request)
 
 
-def _overview_routes(overview: Overview, tasks: Tasks) -> Iterable[PageRoute]:
-    yield PageRoute("/admin", "/admin", get=overview.show)
-    yield PageRoute("/admin/tasks", "/admin", get=tasks.show)
-    yield PageRoute("/admin/changes", "/admin", post=tasks.change)
-    yield PageRoute("/admin/changes/{change_id}/undo", "/admin", post=tasks.undo)
-    yield PageRoute("/admin/workers", "/admin", get=overview.workers)
-    yield PageRoute("/admin/queues", "/admin", get=overview.queues)
-    yield PageRoute("/admin/costs", "/admin", get=overview.costs)
-
-
-def _queue_routes(page: QueuePage) -> Iterable[PageRoute]:
-    yield PageRoute("/admin/queues/{queue}", "/admin", get=page.show)
-    yield PageRoute("/admin/queues/{queue}/note", "/admin", post=page.note)
-    yield PageRoute("/admin/queues/{queue}/instructions", "/admin", post=page.instruct)
-
-
-def _schedule_routes(schedules: SchedulePages) -> Iterable[PageRoute]:
-    yield PageRoute("/admin/schedules", "/admin", get=schedules.show, post=schedules.define)
-    yield PageRoute("/admin/schedules/{name}/pause", "/admin", post=schedules.pause)
-    yield PageRoute("/admin/schedules/{name}/resume", "/admin", post=schedules.resume)
-    yield PageRoute("/admin/schedules/{name}/run", "/admin", post=schedules.run)
-    yield PageRoute("/admin/schedules/{name}/remove", "/admin", post=schedules.remove)
-
-
-def _limit_routes(limits: LimitPages) -> Iterable[PageRoute]:
-    path = "/admin/queues/{queue}/limits"
-    yield PageRoute(path, "/admin", get=limits.show, post=limits.define)
-    yield PageRoute(path + "/remove", "/admin", post=limits.define)
-    yield PageRoute(path + "/pause", "/admin", post=limits.pause)
-
-
 async def _not_found(request: PageRequest) -> Response:
     raise NotFound("this page does not exist")
 
@@ -242,4 +223,4 @@ def _static(name: str) -> PageRoute:
     async def serve(request: PageRequest) -> Response:
         return Response(HTTPStatus.OK, [(b"content-type", _STATIC[name]), _IMMUTABLE, NOSNIFF], body)
 
-    return PageRoute(f"/pages/{name}", "/board", get=serve, open=True)
+    return PageRoute(f"/pages/{name}", get=serve, open=True)

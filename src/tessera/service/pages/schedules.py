@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 from msgspec import Raw
 
@@ -11,19 +9,15 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SCHEDULES_SHOWN_MAX
-from tessera.core.timestamps import rfc3339
 from tessera.schedules.slots import described
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 
 
-class SchedulePages:
+class SchedulePages(Handlers):
     """Handlers for listing and changing schedules."""
-
-    def __init__(self, actions: PageActions, attention_cache: AttentionCache) -> None:
-        self._actions, self._attention = actions, attention_cache
 
     async def show(self, request: PageRequest) -> Response:
         """Show a page of schedules and the form for adding one."""
@@ -42,7 +36,6 @@ class SchedulePages:
             "schedules.html",
             rows=rows,
             next_page=next_page,
-            now=rfc3339(self._actions.runtime.now_us()),
         )
 
     async def define(self, request: PageRequest) -> Response:
@@ -52,7 +45,7 @@ class SchedulePages:
         except msgspec.MsgspecError as error:
             raise InvalidRequest("brief: must be a JSON object") from error
         task = {"queue": request.form_value("queue"), "kind": request.form_value("kind"), "brief": brief}
-        fields: dict[str, Any] = {
+        fields = {
             "name": request.form_value("name"),
             "task": task,
             "cron": request.form_value("cron"),
@@ -87,4 +80,4 @@ class SchedulePages:
 
 
 def _schedule_ref(request: PageRequest) -> models.ScheduleRef:
-    return models.convert({"name": request.path_params["name"]}, models.ScheduleRef)
+    return models.convert(request.path_params, models.ScheduleRef)

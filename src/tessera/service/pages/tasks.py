@@ -16,9 +16,9 @@ from tessera.core.limits import TASKS_SHOWN_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.time_parsing import seconds
 from tessera.core.timestamps import rfc3339
-from tessera.service.pages.attention import AttentionCache
-from tessera.service.pages.changes import UNFINISHED, Changes, Progress
-from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.service.pages.changes import UNFINISHED, Progress
+from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.time_ranges import SPANS, since
 from tessera.service.responses import Response
@@ -40,11 +40,8 @@ _RETURN_PATH: Final = re.compile(r"/admin(?:/tasks(?:/[A-Za-z0-9_.:%-]+)?)?\Z") 
 _FIELDS: Final = (*_FILTERS, "within", "sort", "after", "change")
 
 
-class Tasks:
+class Tasks(Handlers):
     """Handlers for the task list and its bulk actions."""
-
-    def __init__(self, actions: PageActions, attention_cache: AttentionCache, changes: Changes) -> None:
-        self._actions, self._attention, self._changes = actions, attention_cache, changes
 
     async def show(self, request: PageRequest) -> Response:
         """List the tasks that match the filter. An invalid filter is reported next to the form."""
@@ -60,9 +57,8 @@ class Tasks:
             limit["sort"] = given.get("sort", "newest")
             params = models.convert({**filters, **limit}, models.FindTasks)
             found, scans = await self._find(request, params)
-            if (
-                found.next is None and not params.after and params.sort in ("newest", "oldest")
-            ):  # all matches fit
+            # If all matches fit on this page, they need no separate count.
+            if found.next is None and not params.after and params.sort in ("newest", "oldest"):
                 total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=None)
             else:
                 total = await self._count(request, filters, scans)
@@ -162,7 +158,7 @@ class Tasks:
 
     async def undo(self, request: PageRequest) -> Response:
         """Undo a bulk change."""
-        params = models.convert({"change_id": request.path_params["change_id"]}, models.AskChange)
+        params = models.convert(request.path_params, models.AskChange)
         return self._redirect_back(request, await self._changes.undo(request, params.change_id))
 
     def _filters(self, given: dict[str, str]) -> dict[str, str]:

@@ -1,0 +1,14 @@
+"""The base class for the handlers of pages that require a session."""
+
+from __future__ import annotations
+
+from tessera.service.pages.attention import AttentionCache
+from tessera.service.pages.changes import Changes
+from tessera.service.pages.page_request import PageActions
+
+
+class Handlers:
+    """A group of related page handlers, with the state that all pages share."""
+
+    def __init__(self, actions: PageActions, attention_cache: AttentionCache, changes: Changes) -> None:
+        self._actions, self._attention, self._changes = actions, attention_cache, changes
