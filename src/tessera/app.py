@@ -149,15 +149,13 @@ def restore(
         InvalidRequest: The store exists and `force` is not set.
         Unavailable: The store is in use, or verification found problems and `unsound` is not set.
     """
-    runtime = runtime or real_runtime()
-    if is_d1(resolve_store_url(url)):
+    url, runtime = resolve_store_url(url), runtime or real_runtime()
+    if is_d1(url):
         from tessera.upkeep import d1
 
         if force:
             raise InvalidRequest("a store on D1 cannot be replaced; specify an empty database")
-        return d1.restore(
-            os.fsdecode(file), resolve_store_url(url), runtime, unsound=unsound, on_progress=tell
-        )
+        return d1.restore(os.fsdecode(file), url, runtime, unsound=unsound, on_progress=tell)
     from tessera.upkeep import backup
 
     path = file_of(url)
@@ -183,16 +181,16 @@ def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> mo
         InvalidRequest: The URL is that of a service.
         Unavailable: Another process has the PostgreSQL database open.
     """
+    url, runtime = resolve_store_url(url), runtime or real_runtime()
     existing(url)
-    if is_service(resolve_store_url(url)):
+    if is_service(url):
         raise InvalidRequest("this operation needs direct access to the store; specify its file or database")
-    runtime = runtime or real_runtime()
-    if is_database(resolve_store_url(url)):
+    if is_database(url):
         _require_psycopg()
         from tessera.storage.postgres.other_nodes import alone
 
-        alone(resolve_store_url(url), runtime)
-    transport = _transport(resolve_store_url(url), runtime)
+        alone(url, runtime)
+    transport = _transport(url, runtime)
     try:
         return transport.keeper().new_epoch()
     finally:
@@ -248,18 +246,19 @@ def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> model
     Returns:
         The findings, described in plain language.
     """
-    if is_database(resolve_store_url(url)):
+    url, runtime = resolve_store_url(url), runtime or real_runtime()
+    if is_database(url):
         _require_psycopg()
         from tessera.upkeep import doctor_postgres
 
-        return doctor_postgres.doctor(resolve_store_url(url), runtime or real_runtime())
-    if is_d1(resolve_store_url(url)):
+        return doctor_postgres.doctor(url, runtime)
+    if is_d1(url):
         from tessera.upkeep import d1
 
-        return d1.doctor(resolve_store_url(url), runtime or real_runtime())
+        return d1.doctor(url, runtime)
     from tessera.upkeep.doctor import doctor as diagnosed
 
-    return diagnosed(file_of(url), runtime or real_runtime())
+    return diagnosed(file_of(url), runtime)
 
 
 def existing(url: Where | None = None) -> None:
@@ -267,7 +266,8 @@ def existing(url: Where | None = None) -> None:
 
     PostgreSQL and D1 databases are not checked, because they exist before they contain a store.
     """
-    if not (is_database(resolve_store_url(url)) or is_d1(resolve_store_url(url))):
+    url = resolve_store_url(url)
+    if not (is_database(url) or is_d1(url)):
         store_files.existing(file_of(url))
 
 

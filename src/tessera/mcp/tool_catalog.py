@@ -32,9 +32,8 @@ class Claimed(Model, frozen=True):
     retry_after_seconds: int | UnsetType = UNSET
 
 
-Execute = Callable[
-    ["Tool", dict[str, Any]], Awaitable[Any]
-]  # runs a tool's operation with the given arguments
+# Runs a tool's operation with the given arguments.
+Execute = Callable[["Tool", dict[str, Any]], Awaitable[Any]]
 
 
 class Tool(Struct, frozen=True):

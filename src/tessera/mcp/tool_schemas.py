@@ -64,37 +64,34 @@ def shortened(schema: Schema, offered: Collection[str] | None = None, where: str
     return short
 
 
-class _Writer:
+class _Writer(Struct, frozen=True):
     """A builder for one JSON Schema."""
 
-    def __init__(
-        self, texts: Mapping[str, str], required: frozenset[str], hidden: frozenset[str], is_input: bool
-    ) -> None:
-        self._texts = texts
-        self._required = required
-        self._hidden = hidden
-        self._is_input = is_input
+    texts: Mapping[str, str]
+    required: frozenset[str]
+    hidden: frozenset[str]
+    is_input: bool
 
     def object(self, model: type[Any], where: str = "") -> Schema:
         """Return a struct's schema with nested types inlined. `where` is the prefix of its field paths."""
         info = inspect.type_info(model)
         assert isinstance(info, inspect.StructType)
         properties = {}
-        fields = [field for field in info.fields if where + field.encode_name not in self._hidden]
+        fields = [field for field in info.fields if where + field.encode_name not in self.hidden]
         for field in fields:
             path = where + field.encode_name
             properties[field.encode_name] = schema = self._of(field.type, f"{path}.")
-            if text := self._texts.get(path):
+            if text := self.texts.get(path):
                 schema["description"] = text
-            if self._is_input and isinstance(field.default, str | int | float) and field.default:
+            if self.is_input and isinstance(field.default, str | int | float) and field.default:
                 schema["default"] = field.default  # empty, null and zero defaults are implied
         result = {"type": "object", "properties": properties, "additionalProperties": False}
         required = [field.encode_name for field in fields if self._is_required(field)]
         return {**result, "required": required} if required else result
 
     def _is_required(self, field: inspect.Field) -> bool:
-        if self._is_input:
-            return field.required or field.encode_name in self._required
+        if self.is_input:
+            return field.required or field.encode_name in self.required
         hidden = field.default is NODEFAULT and field.default_factory is NODEFAULT and not field.required
         return not hidden  # msgspec reports no default for UNSET; all other fields are always present
 
@@ -125,7 +122,7 @@ class _Writer:
         kinds = [member for member in kind.types if not isinstance(member, inspect.NoneType)]
         (only,) = kinds
         schema = self._of(only, where)
-        if self._is_input or not any(isinstance(member, inspect.NoneType) for member in kind.types):
+        if self.is_input or not any(isinstance(member, inspect.NoneType) for member in kind.types):
             return schema
         return {"anyOf": [schema, {"type": "null"}]}
 

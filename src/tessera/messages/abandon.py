@@ -30,22 +30,13 @@ class AbandonedMessage(Struct, frozen=True):
     delivered: bool | None
 
 
-def preview(catalog: Catalog, sender: Subject) -> AbandonedMessage:
-    """Return the message that `abandon` would abandon. Raises the same errors."""
-    return _with_ledger(catalog, sender, move=False)
-
-
-def abandon(catalog: Catalog, sender: Subject) -> AbandonedMessage:
-    """Move the in-flight message to `sent/abandoned` and return its details.
+def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> AbandonedMessage:
+    """Move the in-flight message to `sent/abandoned`, unless `dry_run` is set, and return its details.
 
     A copy that was already delivered stays with the recipient. Raises `NotFound` if nothing is in flight, and
     `InvalidState` if the message already has a ledger row, because the next send will complete it. May also
     raise `LedgerDamaged` or `Unavailable`.
     """
-    return _with_ledger(catalog, sender, move=True)
-
-
-def _with_ledger(catalog: Catalog, sender: Subject, *, move: bool) -> AbandonedMessage:
     try:
         with (
             catalog.directory(sender, catalog.temps_of(sender)) as home,
@@ -56,7 +47,7 @@ def _with_ledger(catalog: Catalog, sender: Subject, *, move: bool) -> AbandonedM
         ):
             record = _in_flight(ledger)
             delivered = _delivered(catalog, record)
-            if move:
+            if not dry_run:
                 _move(ledger, record)
                 catalog.runtime.reach("message.abandoned")
             return AbandonedMessage(record.filename, record.to, record.subject, record.body, delivered)

@@ -33,12 +33,6 @@ class Catalog:
         except OSError as error:
             raise LedgerDamaged(f"the catalog {self.path} cannot be opened: {error.strerror}") from error
 
-    def __enter__(self) -> Catalog:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
     def close(self) -> None:
         """Close the catalog directory."""
         if self._root is not None:

@@ -32,8 +32,7 @@ def make_path(path: str, mode: int = 0o777) -> None:
         os.mkdir(path, mode)
     fd = os.open(parent, _DIRECTORY)
     try:
-        os.fsync(fd)
-        flush_drive(fd)
+        _sync(fd)
     finally:
         os.close(fd)
 
@@ -137,8 +136,7 @@ class Directory:
         try:
             os.link(temp, name, src_dir_fd=self.fd, dst_dir_fd=self.fd, follow_symlinks=False)
         finally:
-            with suppress(OSError):  # Readers ignore a leftover, and `sweep` removes it later.
-                os.unlink(temp, dir_fd=self.fd)
+            self._discard(temp)
         self.sync()
 
     def replace(self, name: str, content: bytes) -> None:
@@ -147,8 +145,7 @@ class Directory:
         try:
             os.rename(temp, name, src_dir_fd=self.fd, dst_dir_fd=self.fd)
         except OSError:
-            with suppress(OSError):
-                os.unlink(temp, dir_fd=self.fd)
+            self._discard(temp)
             raise
         self.sync()
 
@@ -156,8 +153,7 @@ class Directory:
         """Sync a file whose writer may have crashed before syncing it. Raises `OSError`."""
         fd = os.open(name, _FILE, dir_fd=self.fd)
         try:
-            os.fsync(fd)
-            flush_drive(fd)
+            _sync(fd)
         finally:
             os.close(fd)
         self.sync()
@@ -184,13 +180,16 @@ class Directory:
         prefix = f"{TEMP_PREFIX}{owner}-"
         for name in os.listdir(self.fd):
             if name.startswith(prefix):
-                with suppress(OSError):
-                    os.unlink(name, dir_fd=self.fd)
+                self._discard(name)
 
     def sync(self) -> None:
         """Sync the directory's entries to disk. Raises `OSError`."""
-        os.fsync(self.fd)
-        flush_drive(self.fd)
+        _sync(self.fd)
+
+    def _discard(self, temp: str) -> None:
+        """Try to remove a temporary file. Readers ignore a leftover, and `sweep` removes it later."""
+        with suppress(OSError):
+            os.unlink(temp, dir_fd=self.fd)
 
     def _write_temporary(self, content: bytes) -> str:
         """Write and sync a new temporary file, and return its name."""
@@ -200,12 +199,15 @@ class Directory:
             remaining = memoryview(content)
             while remaining:
                 remaining = remaining[os.write(fd, remaining) :]
-            os.fsync(fd)
-            flush_drive(fd)
+            _sync(fd)
         except OSError:
-            with suppress(OSError):
-                os.unlink(temp, dir_fd=self.fd)
+            self._discard(temp)
             raise
         finally:
             os.close(fd)
         return temp
+
+
+def _sync(fd: int) -> None:
+    os.fsync(fd)
+    flush_drive(fd)

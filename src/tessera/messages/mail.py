@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from types import TracebackType
 from typing import TypeAlias
 
 from msgspec import UNSET, UnsetType
@@ -81,9 +80,7 @@ class Mail:
     def __enter__(self) -> Mail:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -304,7 +301,7 @@ class Mail:
             NotFound: No message is in flight.
             InvalidState: The message was delivered, and the next send will complete it.
         """
-        return abandon.preview(self.catalog, self.catalog.find(sender))
+        return abandon.abandon(self.catalog, self.catalog.find(sender), dry_run=True)
 
     def abandon(self, sender: str) -> abandon.AbandonedMessage:
         """Abandon an interrupted send so that the sender can send again.

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 
 from msgspec import UNSET
 
@@ -115,34 +116,27 @@ def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tu
             home.sync()
             resources.sync()
         contested = catalog.contested()
-        recipients = _Recipients(catalog, book, sender, contested)
+        recipients = partial(_recipient_boxes, catalog, book, sender, contested)
         index = publish.open_coverage(ledger, catalog.runtime)
         index, recovered = recover(ledger, index, recipients, owner_tag(sender), catalog.runtime)
         yield Sender(catalog, sender, ledger, index, contested), recovered
 
 
-@dataclass(frozen=True, slots=True)
-class _Recipients:
-    """A callable that opens the mailboxes of an interrupted message's recipient."""
-
-    catalog: Catalog
-    book: Book
-    sender: Subject
-    contested: legacy_identities.Contested
-
-    @contextmanager
-    def __call__(self, record: Record) -> Iterator[Boxes]:
-        """Open the recipient's mailboxes. Raises `PendingStuck` if the recipient is unknown or gone."""
-        try:
-            to = recipient_of(record, self.book, self.contested, self.catalog.path)
-        except (LookupError, InvalidState, Unattributed) as error:
-            raise stuck(record, str(error)) from error
-        try:
-            home = self.catalog.directory(to, self.catalog.temps_of(self.sender))
-        except FileNotFoundError as error:
-            raise stuck(record, f"the directory {to.place} no longer exists") from error
-        with home, Boxes.make(home, sync=True) as boxes:
-            yield boxes
+@contextmanager
+def _recipient_boxes(
+    catalog: Catalog, book: Book, sender: Subject, contested: legacy_identities.Contested, record: Record
+) -> Iterator[Boxes]:
+    """Open the recipient's mailboxes. Raises `PendingStuck` if the recipient is unknown or gone."""
+    try:
+        to = recipient_of(record, book, contested, catalog.path)
+    except (LookupError, InvalidState, Unattributed) as error:
+        raise stuck(record, str(error)) from error
+    try:
+        home = catalog.directory(to, catalog.temps_of(sender))
+    except FileNotFoundError as error:
+        raise stuck(record, f"the directory {to.place} no longer exists") from error
+    with home, Boxes.make(home, sync=True) as boxes:
+        yield boxes
 
 
 def recipient_of(record: Record, book: Book, contested: legacy_identities.Contested, catalog: str) -> Subject:
@@ -228,8 +222,7 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
     can.
     """
     if record.idempotency_key is None:
-        same = recovered is not None and _same_operation(locked, recovered, record)
-        return recovered.filename if recovered is not None and same else None
+        return recovered.filename if recovered and _same_operation(locked, recovered, record) else None
     receipt = locked.ledger.receipt(receipt_name(record))
     if receipt is None:
         return None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from tessera.core.errors import NotFound
 from tessera.messages import mailboxes
@@ -84,6 +84,6 @@ def _depth_first(root: str, posts: dict[str, Post], replies: dict[str | None, li
     while stack:
         post, depth = stack.pop()
         if post.filename not in visited:
-            visited[post.filename] = Post(post.filename, post.from_, post.subject, post.in_reply_to, depth)
+            visited[post.filename] = replace(post, depth=depth)
             stack += [(reply, depth + 1) for reply in reversed(replies[post.filename])]
     return list(visited.values())

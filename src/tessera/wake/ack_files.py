@@ -9,6 +9,7 @@ import errno
 import os
 import re
 import stat
+from itertools import islice
 from pathlib import Path
 
 from tessera.wake.limits import ACK_FILES_MAX
@@ -25,16 +26,14 @@ def found(repository: Path) -> list[str]:
         if not stat.S_ISDIR(directory.lstat().st_mode):
             return []
         with os.scandir(directory) as entries:
-            ids = []
-            for entry in entries:
-                status = entry.stat(follow_symlinks=False)
-                if _NAME.match(entry.name) and stat.S_ISREG(status.st_mode) and status.st_uid == os.geteuid():
-                    ids.append(entry.name)
-                if len(ids) == ACK_FILES_MAX:
-                    break
-            return sorted(ids)
+            return sorted(entry.name for entry in islice(filter(_is_ack_file, entries), ACK_FILES_MAX))
     except OSError:
         return []
+
+
+def _is_ack_file(entry: os.DirEntry[str]) -> bool:
+    status = entry.stat(follow_symlinks=False)
+    return bool(_NAME.match(entry.name)) and stat.S_ISREG(status.st_mode) and status.st_uid == os.geteuid()
 
 
 def leave(repository: Path, message_id: str) -> Path:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, convert
 
 from tessera.wake.client import Client
 
@@ -93,11 +93,4 @@ class CoordinationEngineAdapter:
             body=request.prompt,
             metadata={**request.metadata, "lease_id": request.lease_id, "trigger_id": request.trigger_id},
         )
-        return WakeReceipt(
-            message_id=response["message_id"],
-            endpoint_id=response["endpoint_id"],
-            state=response["state"],
-            deduplicated=response["deduplicated"],
-            rebound=response["rebound"],
-            deferred_reason=response.get("deferred_reason"),
-        )
+        return convert(response, WakeReceipt)

@@ -9,8 +9,6 @@ from __future__ import annotations
 import hashlib
 from typing import Any, Final
 
-import msgspec
-
 from tessera.core.canonical_json import json_text
 from tessera.wake import endpoint_registry, states, transitions
 from tessera.wake.deliveries import change, message
@@ -154,7 +152,7 @@ def _choose_endpoint(tx: Transaction, repo: str, named: str | None) -> EndpointR
     stale = [
         f"{row.name} is stale ({row.reason})"
         for row in tx.all("open_endpoints")
-        if row.state == states.STALE and repo in msgspec.json.decode(row.repos)
+        if row.state == states.STALE and repo in row.repo_names
     ]
     if not stale:
         raise Unavailable(reason="no_endpoint")
@@ -166,7 +164,7 @@ def _why_unavailable(row: EndpointRow | None) -> str:
     if row is None:
         return "it does not exist"
     if row.state == states.LIVE:
-        return f"it serves {', '.join(msgspec.json.decode(row.repos))}"
+        return f"it serves {', '.join(row.repo_names)}"
     return f"it is {row.state}" + (f" ({row.reason})" if row.reason not in (None, row.state) else "")
 
 

@@ -8,6 +8,7 @@ import logging
 import signal
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -71,7 +72,7 @@ async def _serve(
     loops = [asyncio.create_task(work()) for work in (daemon.deliver, daemon.watch)]
     ready(listener.path)
     try:
-        return await daemon.until_stopped()
+        return await daemon.stopped
     finally:
         server.close()
         for work in loops:
@@ -87,20 +88,17 @@ class Daemon:
     def __init__(self, service: Service, listener: Listener) -> None:
         self._service = service
         self._listener = listener
-        self._loop = asyncio.get_running_loop()
-        self._stopped: asyncio.Future[int] = self._loop.create_future()
+        loop = asyncio.get_running_loop()
+        self.stopped: asyncio.Future[int] = loop.create_future()  # resolves to the exit code
         self._connections: set[asyncio.Task[Any]] = set()
         self._subscribers: set[asyncio.Event] = set()
-        service.store.after_commit = self._notify_subscribers
+        # The store calls this from its own thread.
+        service.store.after_commit = partial(loop.call_soon_threadsafe, self._wake_subscribers)
 
     def stop(self, code: int) -> None:
         """Begin shutting down. New requests are rejected, and those in progress may finish."""
-        if not self._stopped.done():
-            self._stopped.set_result(code)
-
-    async def until_stopped(self) -> int:
-        """Wait for `stop` and return the exit code."""
-        return await self._stopped
+        if not self.stopped.done():
+            self.stopped.set_result(code)
 
     async def close_connections(self) -> None:
         """Close all client connections."""
@@ -168,7 +166,7 @@ class Daemon:
         payload: dict[str, Any] = {}
         try:
             payload = protocol.parse(line)
-            if self._stopped.done():
+            if self.stopped.done():
                 raise ShuttingDown
             if payload.get("op") in ("attach", "subscribe"):
                 protocol.check_version(payload)
@@ -256,10 +254,6 @@ class Daemon:
                     await _send(writer, protocol.line_of({"event": "keepalive"}))
         finally:
             self._subscribers.discard(new_events)
-
-    def _notify_subscribers(self) -> None:
-        """Notify subscribers of new events. Called from the store's thread."""
-        self._loop.call_soon_threadsafe(self._wake_subscribers)
 
     def _wake_subscribers(self) -> None:
         for new_events in self._subscribers:

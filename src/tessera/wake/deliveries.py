@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from tessera.core.canonical_json import json_text
-from tessera.wake import states, transitions
+from tessera.wake import endpoint_registry, states, transitions
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.limits import EXPIRED_PER_SWEEP_MAX, NOTE_BYTES_MAX, REASON_CHARS_MAX
 from tessera.wake.message_text import frame
@@ -228,9 +228,7 @@ def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
     A hook can acknowledge only wakes assigned to its own endpoint or to one that its endpoint replaced, even
     if the prompt quotes other ids.
     """
-    endpoint: EndpointRow | None = tx.one("endpoint", endpoint_id=request.endpoint_id)
-    if endpoint is None:
-        raise NotFound("the endpoint does not exist", endpoint_id=request.endpoint_id)
+    endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [
         row
         for message_id in request.message_ids

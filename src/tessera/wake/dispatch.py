@@ -38,7 +38,7 @@ from tessera.wake.limits import (
     WRITE_US,
 )
 from tessera.wake.protocol import Ack
-from tessera.wake.rows import Awaiting, EndpointRow, MessageRow
+from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.states import Result
 from tessera.wake.store import Transaction
@@ -64,13 +64,12 @@ class WriterGate:
         self._runtime.reach("wake.typed")
         return has_lease
 
-    def late(self) -> bool:
-        return self._runtime.elapsed_us() >= self._end
-
     async def _note(self, phase: str) -> bool:
         message_id, lease_id = self._delivery.message.message_id, self._delivery.lease_id
-        has_lease: bool = await self._run(deliveries.note_phase, message_id, lease_id, phase)
-        return has_lease
+        return await self._run(deliveries.note_phase, message_id, lease_id, phase)
+
+    def late(self) -> bool:
+        return self._runtime.elapsed_us() >= self._end
 
 
 class Dispatcher:
@@ -97,8 +96,8 @@ class Dispatcher:
             self._swept_at = now
             await self._acknowledge_taken()
             await self._run(deliveries.sweep)
-            await self._check_all(CHECK_US)
-        for due in await self._run(_due):
+            await self.refresh(age_us=CHECK_US)
+        for due in await self._run(lambda tx: tx.all("due_endpoints", now=tx.now)):
             if due.endpoint_id in self._writers or len(self._writers) >= DELIVERIES_MAX:
                 continue
             if now >= self._not_before.get(due.endpoint_id, 0):
@@ -114,16 +113,12 @@ class Dispatcher:
         """Return the seconds until `step` may have work, capped at the sweep interval."""
         now = self._runtime.elapsed_us()
         next_at = min(self._not_before.values(), default=now + SWEEP_US)
-        next_due = await self._run(_next_due)
+        next_due = await self._run(lambda tx: tx.one("next_due").value)
         if next_due is not None:
             ahead = next_due * 1_000 - self._runtime.now_us()
             if ahead > 0:
                 next_at = min(next_at, now + ahead)
         return max(0.001, min(SWEEP_US, next_at - now) / 1e6)
-
-    async def refresh(self, repo: str | None = None, age_us: int = FRESH_US) -> None:
-        """Recheck the liveness of all endpoints, or those of `repo`, unless checked within `age_us`."""
-        await self._check_all(age_us, repo)
 
     def forget(self, endpoint_id: str) -> None:
         """Clear an endpoint's cached check and backoff, so that it is rechecked immediately."""
@@ -133,7 +128,7 @@ class Dispatcher:
     async def _acknowledge_taken(self) -> None:
         """Acknowledge the wakes that appear in their session's transcript."""
         waiting: dict[str, list[str]] = {}
-        for wake in await self._run(_awaiting):
+        for wake in await self._run(lambda tx: tx.all("awaiting")):
             waiting.setdefault(wake.endpoint_id, []).append(wake.message_id)
         for endpoint_id, message_ids in waiting.items():
             session = self._sessions.of_endpoint(endpoint_id)
@@ -159,19 +154,19 @@ class Dispatcher:
         typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None
         return typed_into and at is not None and self._runtime.elapsed_us() - at < BLOCKED_US
 
-    async def _check_all(self, age_us: int, repo: str | None = None) -> None:
+    async def refresh(self, repo: str | None = None, age_us: int = FRESH_US) -> None:
+        """Recheck the liveness of all endpoints, or those of `repo`, unless checked within `age_us`."""
         await (self._sessions.scan_briefly(age_us) if age_us else self._sessions.scan(0))
         now = self._runtime.elapsed_us()
         rows = [
             row
-            for row in await self._run(_open)
+            for row in await self._run(lambda tx: tx.all("open_endpoints"))
             if now - self._checked.get(row.endpoint_id, now - age_us) >= age_us
-            and (repo is None or repo in msgspec.json.decode(row.repos))
+            and (repo is None or repo in row.repo_names)
         ]
         for row in rows:
             self._checked[row.endpoint_id] = now
-        if rows:
-            await asyncio.gather(*(self._check(row) for row in rows))
+        await asyncio.gather(*map(self._check, rows))
 
     def _just_checked(self, endpoint_id: str) -> bool:
         at = self._checked.get(endpoint_id)
@@ -299,23 +294,6 @@ def _error_reason(error: Exception, row: EndpointRow) -> str:
         return "tmux_missing"
     log.error("unexpected error on endpoint %s; will retry", row.name, exc_info=error)
     return f"unforeseen: {type(error).__name__}: {error}"
-
-
-def _due(tx: Transaction) -> list[Any]:
-    return tx.all("due_endpoints", now=tx.now)
-
-
-def _awaiting(tx: Transaction) -> list[Awaiting]:
-    return tx.all("awaiting")
-
-
-def _next_due(tx: Transaction) -> int | None:
-    value: int | None = tx.one("next_due").value
-    return value
-
-
-def _open(tx: Transaction) -> list[EndpointRow]:
-    return tx.all("open_endpoints")
 
 
 def _next(tx: Transaction, endpoint_id: str) -> tuple[EndpointRow | None, MessageRow | None]:

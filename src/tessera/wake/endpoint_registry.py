@@ -115,8 +115,7 @@ def detach(tx: Transaction, request: Detach) -> dict[str, Any]:
         _check_token(row, request.resume_token)
     pending = tx.one("pending_on", endpoint_id=row.endpoint_id).value
     if row.state not in states.ENDED:
-        change(tx, row, states.DETACHED, request.reason or "detached")
-        return {"state": states.DETACHED, "pending": pending}
+        row = change(tx, row, states.DETACHED, request.reason or "detached")
     return {"state": row.state, "pending": pending}
 
 
@@ -131,11 +130,7 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
 
     Registered endpoints take precedence over discovered sessions, unless the request names an endpoint.
     """
-    live = [
-        row
-        for row in tx.all("open_endpoints")
-        if row.state == states.LIVE and repo in msgspec.json.decode(row.repos)
-    ]
+    live = [row for row in tx.all("open_endpoints") if row.state == states.LIVE and repo in row.repo_names]
     registered = [row for row in live if row.kind != states.FOUND_KIND]
     return live if named is not None else registered or live
 
@@ -153,7 +148,7 @@ def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:
         )
         if (request.endpoint_id in (None, row.endpoint_id))
         and (request.live is None or request.live == (row.state == states.LIVE))
-        and (request.repo is None or request.repo in msgspec.json.decode(row.repos))
+        and (request.repo is None or request.repo in row.repo_names)
     ]
     return {"endpoints": [_to_json(tx, row) for row in rows]}
 
@@ -165,7 +160,7 @@ def _to_json(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
         "name": row.name,
         "kind": row.kind,
         "harness": row.harness,
-        "repos": msgspec.json.decode(row.repos),
+        "repos": row.repo_names,
         "target": msgspec.json.decode(row.target),
         "state": row.state,
         "live": row.state == states.LIVE,
@@ -181,7 +176,7 @@ def _to_json(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
     }
 
 
-def endpoint(tx: Transaction, endpoint_id: str) -> EndpointRow:
+def endpoint(tx: Transaction, endpoint_id: str | None) -> EndpointRow:
     """Return an endpoint, or raise `NotFound`."""
     row: EndpointRow | None = tx.one("endpoint", endpoint_id=endpoint_id)
     if row is None:

@@ -164,9 +164,9 @@ class Bridge:
             waiting += [wake for wake in self._wakes(event) if not self._try_send(wake)]
         if len(waiting) > WAITING_MAX:
             log.warning("dropping the %d oldest wakes: too many are waiting", len(waiting) - WAITING_MAX)
-        before = (self._state.after, self._state.waiting)
+        before = self._state
         self._state = BridgeState(events[-1].seq if events else self._state.after, waiting[-WAITING_MAX:])
-        if (self._state.after, self._state.waiting) != before:
+        if self._state != before:
             self._save()
         return len(events)
 

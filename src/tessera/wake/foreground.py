@@ -114,9 +114,8 @@ def _reasons(table: dict[int, Process], terminal: str) -> Iterator[str]:
         if process.terminal not in (None, terminal)
         and pids & {ancestor.pid for ancestor in _ancestors(table, process)}
     }
-    for nested in opened:
-        if nested is not None:
-            yield from _reasons(table, nested)
+    for nested in filter(None, opened):
+        yield from _reasons(table, nested)
 
 
 def _ancestors(table: dict[int, Process], process: Process) -> Iterator[Process]:

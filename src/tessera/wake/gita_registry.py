@@ -64,7 +64,7 @@ class Registry:
 
     def require(self, name: str) -> None:
         """Raise `UnknownRepo` or `AmbiguousRepo` unless the name refers to exactly one git repository."""
-        if any(not char.isprintable() for char in name):
+        if not name.isprintable():
             raise InvalidRequest("a repository name cannot contain control characters", field="repo")
         self._refresh()
         paths = self._paths.get(name)

@@ -49,8 +49,7 @@ def report_hook(
         if endpoint_id is None:
             return []
         response = client.call("activity", endpoint_id=endpoint_id, **activity)
-    found: list[str] = response["acknowledged"]
-    return found
+    return response["acknowledged"]
 
 
 def _report_by_session(
@@ -86,6 +85,5 @@ def own_endpoint(
         target = endpoint["target"]
         here = (target.get("socket"), target.get("server_pid"), target.get("pane")) == (socket, server, pane)
         if endpoint["name"] == session or (endpoint["kind"] == "tmux" and here):
-            found: str = endpoint["endpoint_id"]
-            return found
+            return endpoint["endpoint_id"]
     return None

@@ -48,10 +48,9 @@ def removed(settings: dict[str, Any]) -> dict[str, Any]:
         raise InvalidRequest("the hooks in the settings file have an unexpected format: edit them by hand")
     for event, groups in list(hooks.items()):
         kept = [group for group in groups if not _is_wake_hook(group)]
-        if len(kept) == len(groups):
-            continue
-        hooks[event] = kept
-        if not kept:
+        if kept:
+            hooks[event] = kept
+        elif groups:
             del hooks[event]
     if not hooks and settings.get("hooks"):
         del after["hooks"]

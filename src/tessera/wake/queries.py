@@ -130,8 +130,7 @@ def event_to_json(row: EventRow) -> dict[str, Any]:
 
 def last_event(tx: Transaction) -> int:
     """Return the sequence number of the newest event."""
-    number: int = tx.one("last_event").value
-    return number
+    return tx.one("last_event").value
 
 
 def matching_events(tx: Transaction, rows: list[EventRow], request: Subscribe) -> list[EventRow]:

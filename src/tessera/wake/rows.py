@@ -5,6 +5,8 @@ Times are Unix time in milliseconds, as in the protocol. States are defined in `
 
 from __future__ import annotations
 
+import msgspec
+
 from tessera.core.rows import Row, Scalar, Text
 
 __all__ = [
@@ -41,6 +43,11 @@ class EndpointRow(Row, frozen=True):
     registered_at: int
     last_seen: int
     away_since: int | None
+
+    @property
+    def repo_names(self) -> list[str]:
+        """The repositories that the endpoint serves, decoded from `repos`."""
+        return msgspec.json.decode(self.repos)
 
 
 class MessageRow(Row, frozen=True):

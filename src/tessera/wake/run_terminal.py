@@ -69,12 +69,10 @@ class ServiceConnection:
         try:
             ids = {name: self._registered[name] for name in ("endpoint_id", "resume_token")}
             connection.sendall(request_line("attach", ids))
-            received = b""
-            while not received.endswith(b"\n"):
-                more = connection.recv(1)  # Avoid reading past the end of the line.
-                if not more:
-                    raise OSError("connection closed")
-                received += more
+            with connection.makefile("rb", buffering=0) as lines:  # unbuffered, to read only this line
+                received = lines.readline()
+            if not received.endswith(b"\n"):
+                raise OSError("connection closed")
             response = json.loads(received)
             if not response.get("ok"):
                 if response["error"]["code"] in (EndpointGone.code, NotFound.code, Forbidden.code):

@@ -80,7 +80,7 @@ class Service:
 
     async def start(self) -> None:
         """Prepare for requests: mark pty endpoints as stale, prune events and update the capture file."""
-        self._instance = await self.run(_instance)
+        self._instance = await self.run(lambda tx: str(tx.one("instance").value))
         await self.run(endpoint_registry.all_stale)
         await self.run_blocking(self.store.prune)
         await self.run_blocking(self._catch_up)
@@ -252,9 +252,5 @@ class Service:
         return counted | {"db_bytes": await self.run_blocking(self.store.bytes), "uptime_s": uptime_s}
 
 
-def _instance(tx: Transaction) -> str:
-    return str(tx.one("instance").value)
-
-
 def _repos(tx: Transaction) -> set[str]:
-    return {repo for row in tx.all("open_endpoints") for repo in msgspec.json.decode(row.repos)}
+    return {repo for row in tx.all("open_endpoints") for repo in row.repo_names}

@@ -8,7 +8,7 @@ import stat
 import struct
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -70,11 +70,9 @@ def _activated_socket() -> Listener | None:
 def _bind(directory: Path) -> Listener:
     """Listen under a temporary name and rename it, so that the path accepts connections once it exists."""
     path = directory / SOCKET
-    try:
+    with suppress(FileNotFoundError):
         if not stat.S_ISSOCK(path.lstat().st_mode):
             raise InvalidRequest(f"{path} is not a socket: remove it if it is not needed")
-    except FileNotFoundError:
-        pass
     hidden = directory / ".next"
     hidden.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)

@@ -28,14 +28,14 @@ T = TypeVar("T")
 class Transaction:
     """A transaction with a fixed `now` that runs named statements. Reads must precede writes."""
 
-    __slots__ = ("_prepared", "events", "now", "runtime", "wrote")
+    __slots__ = ("_prepared", "has_events", "now", "runtime", "wrote")
 
     def __init__(self, store: Store) -> None:
         self._prepared = store.prepared
         self.runtime = store.runtime
         self.now = store.runtime.now_us() // 1_000
         self.wrote = False
-        self.events: list[dict[str, Any]] = []
+        self.has_events = False
 
     def one(self, name: str, /, **params: object) -> Any:
         """Run a query and return its single row, or None."""
@@ -61,9 +61,15 @@ class Transaction:
         self, type_name: str, message_id: str | None, endpoint_id: str | None, data: str = "{}"
     ) -> None:
         """Append an event to the event log in this transaction."""
-        fields = {"at": self.now, "type": type_name, "message_id": message_id, "endpoint_id": endpoint_id}
-        self.write("add_event", **fields, data=data)
-        self.events.append(fields)
+        self.write(
+            "add_event",
+            at=self.now,
+            type=type_name,
+            message_id=message_id,
+            endpoint_id=endpoint_id,
+            data=data,
+        )
+        self.has_events = True
 
 
 class Store:
@@ -72,7 +78,7 @@ class Store:
     def __init__(self, path: str, runtime: Runtime) -> None:
         self.runtime = runtime
         self.path = path
-        self.after_commit: Callable[[], None] = lambda: None
+        self.after_commit: Callable[[], object] = lambda: None
         try:
             self._connection = connect(path)
             self._connection.execute("pragma synchronous = full")
@@ -106,7 +112,7 @@ class Store:
         except apsw.Error as error:
             raise Storage(translate_error(error).detail) from error
         self.runtime.reach("wake.commit.synced")
-        if transaction.events:
+        if transaction.has_events:
             self.after_commit()
         return result
 

@@ -66,9 +66,8 @@ class TypingAttempt:
         if self._entered_us is not None:
             return self._after_enter(snapshot, presence, now_us - self._entered_us, now_us)
         self._cooked = snapshot.cooked if self._cooked is None else self._cooked
-        if (
-            self._cooked != snapshot.cooked
-        ):  # Another program took over and may not have drawn its screen yet.
+        if self._cooked != snapshot.cooked:
+            # Another program took over and may not have drawn its screen yet.
             late = self._pasted_us is None or now_us - self._pasted_us >= PROVE_US
             self._proven_us = None
             return self.refused(screen_analysis.NOT_AT_PROMPT) if late else Action.WAIT

@@ -137,7 +137,7 @@ class WorkerRun:
         """Estimate the store's clock from a health check, which is more precise than a long-polling claim."""
         sent_us = self._runtime.elapsed_us()
         with suppress(*TRANSIENT_ERRORS):
-            health = await self._unless_stopped(asyncio.ensure_future(self._async_store.health()))
+            health = await self._unless_stopped(self._async_store.health())
             if health is not None:
                 self._clock.observe(sent_us, health.time, self._runtime.elapsed_us())
 
@@ -149,7 +149,7 @@ class WorkerRun:
         queues = self._settings.queues
         try:
             if self._may_claim is not None:
-                decision = await self._unless_stopped(asyncio.ensure_future(self._may_claim()))
+                decision = await self._unless_stopped(self._may_claim())
                 if isinstance(decision, list):
                     queues = decision
                 elif decision is None or (decision and self._settings.drain and await self._is_drained()):
@@ -157,9 +157,7 @@ class WorkerRun:
                 elif decision:
                     return decision
             sent_us = self._runtime.elapsed_us()
-            claim = asyncio.ensure_future(
-                self._claim(queues, key, self._settings.wait_seconds if self._waits else 0)
-            )
+            claim = self._claim(queues, key, self._settings.wait_seconds if self._waits else 0)
             response = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
             if response is None:
                 await self._release_orphan(key)
@@ -168,7 +166,7 @@ class WorkerRun:
                 self._clock.observe(sent_us, response.claimed_at, self._runtime.elapsed_us())
                 return response
             if self._settings.drain:
-                drained = await self._unless_stopped(asyncio.ensure_future(self._is_drained()))
+                drained = await self._unless_stopped(self._is_drained())
                 if drained is not False:
                     return None
         except TRANSIENT_ERRORS as error:
@@ -191,16 +189,16 @@ class WorkerRun:
             wait_seconds=wait_seconds,
         )
 
-    async def _unless_stopped(self, request: asyncio.Future[T], last_seconds: float = 0) -> T | None:
+    async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
         """Await a request, or cancel it and return None if the worker stops first.
 
         After a stop, the request gets another `last_seconds` to finish. This lets a non-waiting claim
         complete, because any lease that it obtained has to be released.
         """
+        request = asyncio.ensure_future(awaitable)
         stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())
-        ends: set[asyncio.Future[Any]] = {request, stopping}
         try:
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({request, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if not request.done() and last_seconds:
                 await asyncio.wait({request}, timeout=last_seconds)
             if not request.done():

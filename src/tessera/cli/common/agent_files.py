@@ -21,17 +21,17 @@ def change(path: Path, after: str, *, yes: bool, emit: Any, note: str = "") -> N
     """
     difference = agent_files.difference(path, after)
     if not difference:
-        emit({"path": str(path), "changed": False}, f"{path}: nothing to change")
+        _report(emit, path, "nothing to change", changed=False)
         return
     click.echo(difference, err=True)
     if not yes:
         _confirm(f"Write this to {path}?")
     if after in _NOTHING and not path.is_symlink():
         path.unlink()
-        emit({"path": str(path), "changed": True}, f"{path}: removed, because nothing else was in it")
+        _report(emit, path, "removed, because nothing else was in it")
         return
     agent_files.write(path, after)
-    emit({"path": str(path), "changed": True}, f"{path}: written{note}")
+    _report(emit, path, f"written{note}")
 
 
 def remove_file(path: Path, below: Path, *, yes: bool, emit: Any) -> None:
@@ -40,13 +40,13 @@ def remove_file(path: Path, below: Path, *, yes: bool, emit: Any) -> None:
     Empty parent directories are removed too, up to `below`.
     """
     if not path.exists():
-        emit({"path": str(path), "changed": False}, f"{path}: nothing to change")
+        _report(emit, path, "nothing to change", changed=False)
         return
     click.echo(agent_files.difference(path, ""), err=True)
     if not yes:
         _confirm(f"Remove {path}?")
     agent_files.remove(path, below)
-    emit({"path": str(path), "changed": True}, f"{path}: removed")
+    _report(emit, path, "removed")
 
 
 def _confirm(question: str) -> None:
@@ -60,3 +60,7 @@ def _confirm(question: str) -> None:
         raise InvalidRequest("cannot ask for confirmation without a terminal; run again with --yes") from None
     if not agreed:
         raise click.Abort
+
+
+def _report(emit: Any, path: Path, outcome: str, *, changed: bool = True) -> None:
+    emit({"path": str(path), "changed": changed}, f"{path}: {outcome}")

@@ -428,13 +428,13 @@ def _current_token(ctx: click.Context, param: click.Parameter, given: int) -> in
     from pathlib import Path
 
     try:
-        lease = json.loads(Path(path).read_bytes())
+        current = json.loads(Path(path).read_bytes())
     except (OSError, ValueError):  # the worker has exited
         return given
-    return int(lease["fencing_token"]) if lease.get("task_id") == known[0] else given
+    return int(current["fencing_token"]) if current.get("task_id") == known[0] else given
 
 
-token = click.argument("fencing_token", metavar="TOKEN", type=int, callback=_current_token)
+lease = combined(task, click.argument("fencing_token", metavar="TOKEN", type=int, callback=_current_token))
 worker = click.option(
     "--worker", required=True, metavar="NAME", help="The worker's name, as shown in the event log."
 )

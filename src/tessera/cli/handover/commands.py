@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 _QUESTION = click.argument("question_id", metavar="QUESTION")
 _TEXT = click.argument("text", type=options.TEXT)
+_TASK_FILTER = click.option("--task", "task_id", metavar="TASK", type=options.TASK_ID, help="Only this task.")
 _OF_TASK = click.option(
     "--task",
     "task_id",
@@ -60,7 +61,7 @@ def add(store: Tessera, emit: Any, text: str, **target: Any) -> None:
 
 
 @notes.command("list")
-@click.option("--task", "task_id", metavar="TASK", type=options.TASK_ID, help="Only this task.")
+@_TASK_FILTER
 @click.option(
     "--queue",
     metavar="QUEUE",
@@ -91,8 +92,7 @@ def questions() -> None:
 
 
 @questions.command()
-@options.task
-@options.token
+@options.lease
 @click.argument("question", type=options.TEXT)
 @click.option(
     "--answer-schema",
@@ -147,7 +147,7 @@ def show(store: Tessera, emit: Any, question_id: str) -> None:
 
 
 @questions.command("list")
-@click.option("--task", "task_id", metavar="TASK", type=options.TASK_ID, help="Only this task.")
+@_TASK_FILTER
 @options.queue_filter
 @click.option("--open", "open", is_flag=True, help="Only unanswered questions.")
 @options.paged("question", "ID")

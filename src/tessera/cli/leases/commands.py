@@ -92,8 +92,7 @@ def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
 
 
 @click.command()
-@options.task
-@options.token
+@options.lease
 @click.option("--progress", metavar="TEXT", help="A one-line status, shown in task lists.")
 @click.option("--fraction", type=float, metavar="0..1", help="The completed share of the work.")
 @click.option(
@@ -119,8 +118,7 @@ def heartbeat(store: Tessera, emit: Any, task_id: str, fencing_token: int, **pro
 
 
 @click.command()
-@options.task
-@options.token
+@options.lease
 @click.argument("part", type=click.Choice(PARTS))
 @click.option("--first", type=int, default=0, metavar="N", help="The byte offset to start at. Default: 0.")
 @click.option("--length", type=int, default=4096, show_default=True, help="Bytes to read, at most 65536.")
@@ -139,8 +137,7 @@ def read_lease(
 
 
 @click.command()
-@options.task
-@options.token
+@options.lease
 @click.argument("output", type=options.DOCUMENT, required=False, default="null")
 @click.option(
     "--idempotency-key",
@@ -184,8 +181,7 @@ def submit(
 
 
 @click.command()
-@options.task
-@options.token
+@options.lease
 @click.argument("children", type=options.DOCUMENT)
 @options.prints
 @options.takes_store
@@ -206,8 +202,7 @@ def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children:
 
 
 @click.command()
-@options.task
-@options.token
+@options.lease
 @click.argument("reason")
 @click.option(
     "--resume-within",
@@ -256,8 +251,7 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
 
 
 @click.command()
-@options.task
-@options.token
+@options.lease
 @click.option(
     "--delay",
     "delay_seconds",

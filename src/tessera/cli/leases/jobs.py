@@ -30,8 +30,7 @@ def jobs() -> None:
 
 
 @jobs.command()
-@options.task
-@options.token
+@options.lease
 @job
 @click.option("--model", required=True, metavar="NAME", help="The model that runs the job.")
 @options.prints

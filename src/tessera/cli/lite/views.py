@@ -73,14 +73,14 @@ def claimed(response: models.Claimed) -> Renderable:
 @view
 def no_tasks(response: models.NoTasks) -> Renderable:
     """Report that no task is available, and when to retry."""
-    hint = _retry_hint(response.retry_after_seconds)
+    hint = f"Try again in {response.retry_after_seconds} s."
     return Text(f"No tasks for {response.agent_id} in {response.queue_id}. {hint}")
 
 
 @view
 def missed(response: models.Missed) -> Renderable:
     """Report that the requested task could not be claimed, and when to retry."""
-    return Text(f"{response.task_id} is not available. {_retry_hint(response.retry_after_seconds)}")
+    return Text(f"{response.task_id} is not available. Try again in {response.retry_after_seconds} s.")
 
 
 @view
@@ -188,7 +188,3 @@ def _agents(agents: list[models.Agent]) -> Renderable:
 
 def _log_position(proof: models.Proof | None) -> str | None:
     return None if proof is None else f"{proof.topic_id} #{proof.sequence_number}"
-
-
-def _retry_hint(seconds: int) -> str:
-    return f"Try again in {seconds} s."

@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
-from typing import TYPE_CHECKING, Any, Protocol
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 import tessera
 from tessera.core.errors import TesseraError
@@ -17,20 +18,9 @@ from tessera.core.store_urls import is_service
 from tessera.mcp import stdio, tool_server
 
 if TYPE_CHECKING:
-    from tessera.mcp.protocol import Result
     from tessera.mcp.tool_catalog import Tool
 
 log = logging.getLogger("tessera.mcp")
-
-
-class _Store(Protocol):
-    """The backend that runs the tools' operations."""
-
-    async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        """Run a tool's operation and return the response. A cancelled claim leaves no lease behind."""
-
-    async def close(self) -> None:
-        """Close the backend."""
 
 
 def serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[str] = frozenset()) -> None:
@@ -40,7 +30,7 @@ def serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[
 
 
 async def _serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[str]) -> None:
-    store: _Store | None = None
+    store: _Service | _Local | None = None
 
     async def execute(tool: Tool, arguments: dict[str, Any]) -> Any:
         nonlocal store
@@ -54,8 +44,7 @@ async def _serve(url: str, key: str | None, form: tool_server.Form, without: fro
             log.exception("a tool failed")
             raise TesseraError from None
 
-    async def call(name: str, arguments: dict[str, Any]) -> Result:
-        return await tool_server.call(form, name, arguments, execute, without)
+    call = partial(tool_server.call, form, execute=execute, without=without)
 
     try:
         await stdio.serve(tool_server.server(form, without), call)

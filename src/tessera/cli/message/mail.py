@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 @click.option("--wake", is_flag=True, help="Also send a wake to the endpoint named after the recipient.")
 @options.idempotency_key
 @options.acting
-@options.prints
 @options.takes_catalog
 def send(
     mail: Mail,
@@ -65,7 +64,6 @@ def send(
 @click.option("--subject", metavar="TEXT", help="Subject line. Default: `re:` and the original subject.")
 @options.idempotency_key
 @options.acting
-@options.prints
 @options.takes_catalog
 def reply(mail: Mail, emit: Any, as_: str | None, filename: str, message: str | None, **draft: Any) -> None:
     """Reply to a message in your inbox or archive.
@@ -86,7 +84,6 @@ def reply(mail: Mail, emit: Any, as_: str | None, filename: str, message: str | 
 @options.since
 @click.option("--to", metavar="ID", help="Only messages to the recipient with this id.")
 @options.acting
-@options.prints
 @options.takes_catalog
 def sent(
     mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str | None, count: bool, **filters: Any
@@ -142,7 +139,6 @@ def _check_recipient(mail: Mail, sender: str, to: str) -> None:
 @click.option("--from", "from_", metavar="NAME", help="Only messages from this sender (address or id).")
 @options.since
 @options.acting
-@options.prints
 @options.takes_catalog
 def ls(
     mail: Mail,
@@ -177,7 +173,6 @@ def ls(
 @options.archive
 @click.option("--raw", is_flag=True, help="Print the message file exactly as delivered.")
 @options.acting
-@options.prints
 @options.takes_catalog
 def read(
     mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None, archive: bool, raw: bool
@@ -203,7 +198,6 @@ def read(
 @options.names
 @options.about
 @options.acting
-@options.prints
 @options.takes_catalog
 def archive(mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None) -> None:
     """Move a message from the inbox to the archive.
@@ -224,7 +218,6 @@ def archive(mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_:
 @options.about
 @click.option("--tree", is_flag=True, help="Indent each reply under the message it replies to.")
 @options.acting
-@options.prints
 @options.takes_catalog
 def thread(
     mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_: str | None, tree: bool

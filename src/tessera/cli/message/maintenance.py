@@ -18,7 +18,6 @@ bus_address = click.argument("bus_address", metavar="HOST.ADDRESS")
 @click.command()
 @options.address
 @options.about
-@options.prints
 @options.takes_catalog
 def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     """Verify the sent ledger of one agent or all agents.
@@ -51,7 +50,6 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
 @click.command()
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @options.acting
-@options.prints
 @options.takes_catalog
 def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
     """Abandon an interrupted send whose recipient is gone.
@@ -74,7 +72,6 @@ def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
 
 
 @click.command()
-@options.prints
 @options.takes_catalog
 def migrate_ids(mail: Mail, emit: Any) -> None:
     """Assign a permanent id to each agent that lacks one.
@@ -107,7 +104,6 @@ def agents() -> None:
 @bus_address
 @click.option("--name", metavar="NAME", help="Display name. Not used for routing.")
 @click.option("--id", "id", metavar="ID", help="Permanent id. Default: a new UUIDv7.")
-@options.prints
 @options.takes_catalog
 def add(mail: Mail, emit: Any, bus_address: str, name: str | None, id: str | None) -> None:
     """Add an agent at an unused address and create its mailboxes.
@@ -121,7 +117,6 @@ def add(mail: Mail, emit: Any, bus_address: str, name: str | None, id: str | Non
 
 
 @agents.command("list")
-@options.prints
 @options.takes_catalog
 def list_(mail: Mail, emit: Any) -> None:
     """List all agents.
@@ -148,7 +143,6 @@ def list_(mail: Mail, emit: Any) -> None:
 @options.address
 @options.about
 @options.acting
-@options.prints
 @options.takes_catalog
 def show(mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str | None) -> None:
     """Show an agent's id, address and directory.
@@ -166,7 +160,6 @@ def show(mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str |
 @agents.command()
 @click.argument("address", metavar="ADDRESS")
 @bus_address
-@options.prints
 @options.takes_catalog
 def move(mail: Mail, emit: Any, address: str, bus_address: str) -> None:
     """Change an agent's address within its host.
@@ -186,7 +179,6 @@ def move(mail: Mail, emit: Any, address: str, bus_address: str) -> None:
 @agents.command()
 @options.address
 @options.about
-@options.prints
 @options.takes_catalog
 def retire(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     """Retire an agent and free its address.

@@ -46,8 +46,12 @@ idempotency_key = click.option(
 
 
 def takes_catalog(command: Body) -> Body:
-    """Add `--catalog` and pass an open `Mail` as the command's first argument, closing it afterwards."""
+    """Add `--json` and `--catalog`, and pass an open `Mail` as the command's first argument.
 
+    The command also gets `emit(result, text)`, which prints the text, or the result with `--json`.
+    """
+
+    @json_option(_print_json, _print_text)
     @click.option(
         "--catalog",
         default=_default_catalog,
@@ -75,10 +79,6 @@ def _print_json(result: object, _text: str) -> None:
 
 def _print_text(_result: object, text: str) -> None:
     click.echo(visible(text))
-
-
-# Passes `emit(result, text)`, which prints the text, or the result with `--json`.
-prints = json_option(_print_json, _print_text)
 
 
 def _default_catalog() -> str:

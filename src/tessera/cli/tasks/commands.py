@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -236,8 +237,14 @@ def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | 
     Example:
       tessera tasks wait t_0198c2 t_0198c3 --timeout 600
     """
-    left = _time_left(timeout)
-    seen = {task_id: _ended(store, task_id, left, follow) for task_id in task_ids}
+    from tessera.core.runtime import real_runtime
+
+    elapsed_us = real_runtime().elapsed_us
+    until_us = math.inf if timeout is None else elapsed_us() + timeout * SECOND_US
+    seen = {
+        task_id: _ended(store, task_id, lambda: (until_us - elapsed_us()) / SECOND_US, follow)
+        for task_id in task_ids
+    }
     unfinished = sum(task.state not in ENDED_STATES for task in seen.values())
     emit(models.Tasks(list(seen.values()), next=None))
     for task in seen.values():
@@ -259,21 +266,10 @@ def _mention_successor(store: Tessera, task: models.TaskView) -> None:
             click.echo(f"{note} Add --follow to use that task.", err=True)
 
 
-def _time_left(timeout: float | None) -> Callable[[], float]:
-    """Return a function that reports the seconds left of `timeout`."""
-    from tessera.core.runtime import real_runtime
-
-    elapsed_us = real_runtime().elapsed_us
-    start_us = elapsed_us()
-    if timeout is None:
-        return lambda: WAIT_SECONDS_MAX
-    return lambda: max(0.0, timeout - (elapsed_us() - start_us) / SECOND_US)
-
-
 def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
     """Wait for a task to end and return it. On timeout, return its current state."""
     while True:
-        seconds = min(WAIT_SECONDS_MAX, left())
+        seconds = min(WAIT_SECONDS_MAX, max(0.0, left()))
         task = store.task(task_id, wait_seconds=seconds, follow=follow)
         if task.state in ENDED_STATES or not seconds:
             return task

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Sized
 
 from tessera import models
 from tessera.cli.common import text_layout
@@ -66,26 +66,26 @@ def failures(answer: models.FailureGroups) -> Renderable:
 @view
 def requeued(answer: models.Requeued) -> Renderable:
     """Render the number of requeued tasks and the undo command."""
-    return _changed(answer, f"{len(answer.requeued)} requeued.", bool(answer.requeued))
+    return _changed(answer, f"{len(answer.requeued)} requeued.", answer.requeued)
 
 
 @view
 def cancelled(answer: models.CancelledTasks) -> Renderable:
     """Render the number of cancelled tasks and the undo command."""
     descendants = f", plus {text_layout.counted(descendant=answer.descendants)}" if answer.descendants else ""
-    return _changed(answer, f"{len(answer.cancelled)} cancelled{descendants}.", bool(answer.cancelled))
+    return _changed(answer, f"{len(answer.cancelled)} cancelled{descendants}.", answer.cancelled)
 
 
 @view
 def dismissed(answer: models.Dismissed) -> Renderable:
     """Render the number of dismissed tasks and the undo command."""
-    return _changed(answer, f"{len(answer.dismissed)} dismissed.", bool(answer.dismissed))
+    return _changed(answer, f"{len(answer.dismissed)} dismissed.", answer.dismissed)
 
 
 @view
 def edited(answer: models.Edited) -> Renderable:
     """Render the number of edited tasks and the undo command."""
-    return _changed(answer, f"{len(answer.edited)} edited.", bool(answer.edited))
+    return _changed(answer, f"{len(answer.edited)} edited.", answer.edited)
 
 
 @view
@@ -145,24 +145,18 @@ def costs(answer: models.Costs) -> Renderable:
         ("day (UTC)", answer.days),
     ):
         if entries:
-            parts += (
-                Text(),
-                text_layout.table(f"{name}, USD, jobs, without a price?", _rows(entries), none=""),
-            )
+            rows = ((cost.name, f"{cost.cost_usd:.2f}", cost.jobs, cost.unpriced or None) for cost in entries)
+            parts += (Text(), text_layout.table(f"{name}, USD, jobs, without a price?", rows, none=""))
     return Group(*parts)
-
-
-def _rows(entries: Sequence[models.Cost]) -> list[tuple[object, ...]]:
-    return [(entry.name, f"{entry.cost_usd:.2f}", entry.jobs, entry.unpriced or None) for entry in entries]
 
 
 def _changed(
     answer: models.Requeued | models.CancelledTasks | models.Dismissed | models.Edited,
     summary: str,
-    undoable: bool,
+    changed: Sized,
 ) -> Renderable:
     lines = [summary, *_skipped(answer.passed_over)]
-    if undoable:
+    if changed:
         lines.append(f"Undo: tessera tasks undo {answer.change_id}")
     return Text(visible("\n".join(lines)))
 

@@ -108,15 +108,16 @@ def _state_details(task: models.TaskView) -> dict[str, str | None]:
 def _next_steps(task: models.TaskView) -> list[str]:
     """Return the commands that the user is likely to run next."""
     name = task.task_id
+    wait, cancel = f"tessera tasks wait {name}", f"tessera cancel {name} REASON"
     if task.wait_reason == "input":
-        return [f"tessera resume {name} INPUT --park {task.parks}", f"tessera cancel {name} REASON"]
+        return [f"tessera resume {name} INPUT --park {task.parks}", cancel]
     claim = f"tessera claim {task.queue} --worker NAME"
     if task.kind == LITE:
         claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"
     steps = {
-        "ready": [claim, f"tessera cancel {name} REASON"],
-        "leased": [f"tessera tasks wait {name}", f"tessera cancel {name} REASON"],
-        "waiting": [f"tessera tasks wait {name}", f"tessera cancel {name} REASON"],
+        "ready": [claim, cancel],
+        "leased": [wait, cancel],
+        "waiting": [wait, cancel],
         "done": [f"tessera tasks results {name}"],
         "dead": [f"tessera logs {name}", f"tessera retry {name}"],
     }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -51,9 +51,12 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
         except NotFound:
             return None
 
+    def read(after: int, limit: int) -> list[Any]:
+        return store.events(after, limit)
+
     directory = state_directory()
     make_private(directory)
-    event_bridge = Bridge(client, load_rules(rules_path), store.events, kind_of, directory)
+    event_bridge = Bridge(client, load_rules(rules_path), read, kind_of, directory)
     event_bridge.begin(at_start=from_start)
     if once:
         while event_bridge.step():

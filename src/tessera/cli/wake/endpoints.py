@@ -61,6 +61,11 @@ _endpoint_options = combined(
 )
 
 
+_allow_shell = click.option(
+    "--allow-shell", is_flag=True, help="Deliver even if a shell would execute the text."
+)
+
+
 def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
     """Build the fields of a `register` request from the command's options."""
     return {
@@ -107,7 +112,7 @@ def _current_repo() -> str:
     help="The program in the pane supports bracketed paste (claude and codex do).",
 )
 @click.option("--promptless", is_flag=True, help="The program in the pane does not show a prompt symbol.")
-@click.option("--allow-shell", is_flag=True, help="Deliver even if a shell would execute the text.")
+@_allow_shell
 @click.option(
     "--file",
     "file",
@@ -196,7 +201,7 @@ def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> N
 @click.option(
     "--plain", is_flag=True, help="Type each wake as a single line, for programs that read plain lines."
 )
-@click.option("--allow-shell", is_flag=True, help="Deliver even if a shell would execute the text.")
+@_allow_shell
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @common.takes_socket
 def run(client: Client, command: tuple[str, ...], plain: bool, allow_shell: bool, **options: Any) -> None:

@@ -134,10 +134,8 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
 
     reason, behind = delay_reasons.why(message), ""
     if reason is None and message["state"] == "pending":
-        first = client.call("history", endpoint_id=message["endpoint_id"], state=["pending"], limit=1)[
-            "messages"
-        ]
-        for earlier in first:
+        first = client.call("history", endpoint_id=message["endpoint_id"], state=["pending"], limit=1)
+        for earlier in first["messages"]:
             if earlier["message_id"] != message["message_id"]:
                 reason, behind = delay_reasons.why(earlier), f": behind {earlier['message_id']}"
     because = behind + (f": {visible(delay_reasons.explained(reason))}" if reason is not None else "")

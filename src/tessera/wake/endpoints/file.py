@@ -26,7 +26,7 @@ class FileEndpoint:
     """An endpoint that appends each framed wake to a file and syncs it."""
 
     def __init__(self, row: EndpointRow) -> None:
-        self._path = Path(msgspec.convert(msgspec.json.decode(row.target), FileTarget).path)
+        self._path = Path(msgspec.json.decode(row.target, type=FileTarget).path)
 
     async def identify(self) -> Liveness:
         """Report the endpoint as live while the file or its parent directory exists."""

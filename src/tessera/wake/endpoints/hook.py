@@ -47,7 +47,7 @@ class HookEndpoint:
     """An endpoint that runs a command for each wake."""
 
     def __init__(self, row: EndpointRow) -> None:
-        self._target = msgspec.convert(msgspec.json.decode(row.target), HookTarget)
+        self._target = msgspec.json.decode(row.target, type=HookTarget)
         self._row = row
 
     async def identify(self) -> Liveness:

@@ -29,17 +29,14 @@ class Gate(Protocol):
         """Record that typing is about to start. Return False if the lease was lost and the writer must
         stop.
         """
-        ...
 
     async def typed(self) -> bool:
         """Record that the text was typed. Return False if the lease was lost and Enter must not be
         pressed.
         """
-        ...
 
     def late(self) -> bool:
         """Return True if the lease may expire before another step completes."""
-        ...
 
 
 class Endpoint(Protocol):
@@ -47,12 +44,9 @@ class Endpoint(Protocol):
 
     async def identify(self) -> Liveness:
         """Check that the registered target still exists and has not been replaced."""
-        ...
 
     async def ready(self, message: MessageRow) -> str | None:
         """Return why the wake cannot be written now, or None. This does not count as an attempt."""
-        ...
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
         """Write the wake and submit it once."""
-        ...

@@ -124,10 +124,8 @@ def _apply_sgr(codes: str, faint: bool, reverse: bool) -> tuple[bool, bool]:
             del numbers[: 2 if numbers[0] == 5 else 4]
         elif code == 0:
             faint = reverse = False
-        elif code == 2:
-            faint = True
-        elif code == 22:
-            faint = False
+        elif code in (2, 22):
+            faint = code == 2
         elif code in (7, 27):
             reverse = code == 7
     return faint, reverse

@@ -137,7 +137,7 @@ class TmuxEndpoint:
     """An endpoint that pastes wakes into a tmux pane."""
 
     def __init__(self, row: EndpointRow, runtime: Runtime) -> None:
-        self._target = msgspec.convert(msgspec.json.decode(row.target), TmuxTarget)
+        self._target = msgspec.json.decode(row.target, type=TmuxTarget)
         self._runtime = runtime
         self._bracketed = self._target.bracketed or row.harness in ("claude", "codex")
         self._pause_us = QUICK_ENTER_US if row.harness == "other" else ENTER_PAUSES_US[0]
@@ -162,7 +162,7 @@ class TmuxEndpoint:
         try:
             seen = await self._capture()
             reason = await self._why_not(seen, message)
-            if reason is None and seen.remote_keys and not await self._quiet(seen.screen):
+            if reason is None and seen.remote_keys and not await self._quiet():
                 return states.USER_TYPING
         except Gone as gone:
             return str(gone)
@@ -256,7 +256,7 @@ class TmuxEndpoint:
             return None
         return screen_analysis.why_not(seen.screen, self._style)
 
-    async def _quiet(self, before: Screen) -> bool:
+    async def _quiet(self) -> bool:
         """Return True if the prompt stays empty for `QUIET_SECONDS`."""
         end = _now_us() + QUIET_SECONDS * 1_000_000
         while _now_us() < end:
@@ -301,7 +301,7 @@ class TmuxEndpoint:
         load = ("load-buffer", "-b", buffer, "-")
         args = (*load, ";", "if-shell", "-F", "-t", target.pane, condition, paste, discard)
         stdin = text.encode() if step is Action.PASTE else b"\r"
-        output = await asyncio.to_thread(lambda: run_tmux(target.socket, *args, stdin=stdin))
+        output = await asyncio.to_thread(run_tmux, target.socket, *args, stdin=stdin)
         if output.strip() != "WROTE":
             return False
         if step is Action.PASTE:

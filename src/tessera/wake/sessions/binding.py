@@ -15,16 +15,8 @@ from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.sessions.session import Found, Session
 from tessera.wake.store import Transaction
 
-
-class SessionTarget(msgspec.Struct, frozen=True):
-    """The stored identity of a discovered session."""
-
-    program: str
-    session_id: str
-    pid: int
-    started: str
-    home: str
-    folder: str
+# The fields of a session that its endpoint stores as its target.
+_TARGET_FIELDS = ("program", "session_id", "pid", "started", "home", "folder")
 
 
 class _Step(NamedTuple):
@@ -67,7 +59,7 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
             continue
         else:
             same = next((row for row in earlier if _is_process(row, session)), None)
-            if same is not None and msgspec.json.decode(same.repos) != [entry.repo]:
+            if same is not None and same.repo_names != [entry.repo]:
                 same = None
             if same is None:
                 last: EndpointRow | None = tx.one("endpoint_last_named", name=session.name)
@@ -114,21 +106,14 @@ def _is_process(row: EndpointRow, session: Session) -> bool:
 
 def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
     """Build the row for a session's own endpoint."""
-    target = SessionTarget(
-        program=session.program,
-        session_id=session.session_id,
-        pid=session.pid,
-        started=session.started,
-        home=session.home,
-        folder=session.folder,
-    )
+    target = json_text({name: getattr(session, name) for name in _TARGET_FIELDS})
     if same is not None:
-        return replace(same, name=session.name, target=json_text(msgspec.structs.asdict(target)))
+        return replace(same, name=session.name, target=target)
     return EndpointRow(
         endpoint_id=tx.runtime.new_id("e_"),
         name=session.name,
         kind=states.FOUND_KIND,
-        target=json_text(msgspec.structs.asdict(target)),
+        target=target,
         harness=session.program,
         repos=json_text([repo]),
         ack_mode="acknowledged",
@@ -154,7 +139,7 @@ def _step(
     earlier: list[EndpointRow],
 ) -> _Step:
     ending = [row for row in earlier if row.endpoint_id != endpoint.endpoint_id]
-    repos = msgspec.json.decode(endpoint.repos)
+    repos = endpoint.repo_names
     moving = [
         message
         for row in ending

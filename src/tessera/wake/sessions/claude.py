@@ -39,13 +39,11 @@ def home_of(environ: Mapping[str, str]) -> Path:
 
 def find(homes: Iterable[Path]) -> list[Session]:
     """Return the interactive sessions, excluding those of `claude -p` and the SDK."""
-    sessions = []
+    sessions: list[Session] = []
     for home in homes:
         with contextlib.suppress(OSError):
-            for path in sorted((home / "sessions").glob("*.json")):
-                session = _session(home, path)
-                if session is not None:
-                    sessions.append(session)
+            paths = sorted((home / "sessions").glob("*.json"))
+            sessions += filter(None, (_session(home, path) for path in paths))
     return sessions
 
 
@@ -118,11 +116,8 @@ def _write(session: Session, line: bytes) -> Result:
         try:
             connection.connect(session.address)
             check_peer(connection)
-        except (OSError, Forbidden):
-            return Result(states.NOT_READY, "no_inbox")
-        try:
             connection.sendall(line)
-        except OSError:  # Claude Code ignores an incomplete line, so nothing was delivered.
+        except (OSError, Forbidden):  # Claude Code ignores an incomplete line, so nothing was delivered.
             return Result(states.NOT_READY, "no_inbox")
     return Result(states.WRITTEN)
 

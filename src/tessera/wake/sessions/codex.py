@@ -142,8 +142,7 @@ def _first_line(home: Path, thread_id: str) -> dict[str, Any]:
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
         if path is not None:
             with path.open("rb") as file:
-                metadata: dict[str, Any] = json.loads(file.readline())["payload"]
-                return dict(metadata)
+                return dict(json.loads(file.readline())["payload"])
     return {}
 
 

@@ -79,8 +79,7 @@ def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]
         ack_timeout_s=SESSION_ACK_SECONDS,
         owner={"pid": agent.pid, "start": started(agent.pid)},
     )
-    endpoint_id: str = response["endpoint_id"]
-    return endpoint_id
+    return response["endpoint_id"]
 
 
 def _agent() -> psutil.Process | None:

@@ -109,10 +109,9 @@ def find(homes: Iterable[Path]) -> list[Session]:
     found = []
     for process in running_programs.processes(PROGRAM):
         home = home_of(running_programs.environment(process))
-        if home in wanted and _NO_TERMINAL.isdisjoint(running_programs.words(process)[1:3]):
-            since = started(process.pid)
-            if since is not None:
-                found.append(_session(process, since, home))
+        is_terminal = home in wanted and _NO_TERMINAL.isdisjoint(running_programs.words(process)[1:3])
+        if is_terminal and (since := started(process.pid)) is not None:
+            found.append(_session(process, since, home))
     return found
 
 

@@ -52,7 +52,6 @@ class Program(Protocol):
 
     def home_of(self, environ: Mapping[str, str]) -> Path:
         """Return the configuration directory for a session with this environment."""
-        ...
 
     def find(self, homes: Iterable[Path]) -> list[Session]:
         """Return the live sessions in these configuration directories.
@@ -60,7 +59,6 @@ class Program(Protocol):
         One-shot runs (`claude -p`, `codex exec`) are excluded, and missing, unreadable or partly written
         files are skipped. This runs in a thread every few seconds, so it must be fast.
         """
-        ...
 
     async def deliver(self, session: Session, message_id: str, text: str) -> Result:
         """Send already framed text to the session once.
@@ -72,11 +70,9 @@ class Program(Protocol):
         - `staged`: the program may have received it, so it is never sent to this session again.
         - `gone`: the session has ended.
         """
-        ...
 
     async def taken(self, session: Session, message_ids: Iterable[str]) -> set[str]:
         """Return the given wake ids that reached the model, according to a record such as the transcript.
 
         Returns an empty set if there is no record. Polled until the wake is acknowledged.
         """
-        ...

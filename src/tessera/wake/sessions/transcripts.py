@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -26,13 +27,10 @@ def delivered_ids(path: Path) -> list[str]:
 
 
 def _last_lines(path: Path) -> Iterator[str]:
-    try:
-        with path.open("rb") as file:
-            size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - TRANSCRIPT_BYTES_MAX))
-            yield from file.read(TRANSCRIPT_BYTES_MAX).decode(errors="replace").split("\n")
-    except OSError:
-        return
+    with suppress(OSError), path.open("rb") as file:
+        size = file.seek(0, os.SEEK_END)
+        file.seek(max(0, size - TRANSCRIPT_BYTES_MAX))
+        yield from file.read(TRANSCRIPT_BYTES_MAX).decode(errors="replace").split("\n")
 
 
 def _kind(line: str) -> str | None:
