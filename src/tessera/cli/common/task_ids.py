@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera.cli.common.options import TASK_ID
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.safe_text import shortened, visible
 
@@ -23,11 +22,11 @@ _CANDIDATES_MAX: Final = 10
 _GENERATED: Final = re.compile("t_[0-9a-f]{32}")
 
 
-def expand_params(store: Tessera, values: dict[str, Any]) -> dict[str, Any]:
-    """Return the current command's parameters that contain an id prefix, with the complete ids."""
+def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> dict[str, Any]:
+    """Return the current command's `id_type` parameters that contain a prefix, with the complete ids."""
     expanded: dict[str, Any] = {}
     for param in click.get_current_context().command.params:
-        if param.type is TASK_ID and param.name and (value := values.get(param.name)):
+        if param.type is id_type and param.name and (value := values.get(param.name)):
             full = expand(store, value) if isinstance(value, str) else tuple(expand(store, v) for v in value)
             if full != value:
                 expanded[param.name] = full
