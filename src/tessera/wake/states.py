@@ -11,6 +11,7 @@ AWAITING_ACK: Final = "awaiting_ack"
 INJECTED: Final = "injected"
 ACKNOWLEDGED: Final = "acknowledged"
 FAILED: Final = "failed"
+DELIVERY_STATES: Final = (PENDING, AWAITING_ACK, INJECTED, ACKNOWLEDGED, FAILED)
 
 
 NEW: Final = None

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
-from click.core import ParameterSource
 from click.shell_completion import CompletionItem
 
 from tessera.core.errors import TesseraError
@@ -33,27 +32,15 @@ def tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
 
 
 def suggestions(
-    ctx: click.Context, prefix: str, names: Callable[[Tessera, str], Iterable[tuple[str, str | None]]]
+    open_store: Callable[[], Tessera],
+    prefix: str,
+    names: Callable[[Tessera, str], Iterable[tuple[str, str | None]]],
 ) -> list[CompletionItem]:
     """Return the names that start with `prefix`. Ignore errors, which would interrupt the user's typing."""
-    from tessera.cli.common.options import opened, read_key
-
-    key_file = ctx.params.get("key_file")
     with suppress(TesseraError, OSError, click.ClickException):
-        key = key_file and read_key(key_file)
-        with opened(_url(ctx), key, makes=False) as store:
+        with open_store() as store:
             found = names(store, prefix)
         return [
             CompletionItem(name, help=description) for name, description in found if name.startswith(prefix)
         ]
     return []
-
-
-def _url(ctx: click.Context) -> str:
-    """Return the URL of the store that the command would use."""
-    from tessera.cli.common.options import default_store_path
-
-    source, url = ctx.get_parameter_source("url"), ctx.params["url"]
-    if source is not ParameterSource.COMMANDLINE and (before := ctx.find_root().params.get("store")):
-        return str(before)
-    return default_store_path(url) if source is ParameterSource.DEFAULT else str(url)

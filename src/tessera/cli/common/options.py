@@ -76,7 +76,7 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
             except NotFound:  # nothing has changed, so the command can run again with complete ids
                 from tessera.cli.common.task_ids import expand_params
 
-                if not (expanded := expand_params(store, options)):
+                if not (expanded := expand_params(store, options, TASK_ID)):
                     raise
                 body(store, *args, **options | expanded)
 
@@ -132,7 +132,19 @@ def complete_queues(ctx: click.Context, _param: click.Parameter, prefix: str) ->
     """Return shell completions for a queue name."""
     from tessera.cli.common import completion
 
-    return completion.suggestions(ctx, prefix, completion.queues)
+    return completion.suggestions(functools.partial(_store_for_completion, ctx), prefix, completion.queues)
+
+
+def _store_for_completion(ctx: click.Context) -> Tessera:
+    """Open the store that the partly typed command would use."""
+    sources = click.core.ParameterSource
+    source, url = ctx.get_parameter_source("url"), ctx.params["url"]
+    if source is not sources.COMMANDLINE and (top_level := ctx.find_root().params.get("store")):
+        url = top_level
+    elif source is sources.DEFAULT:
+        url = default_store_path(url)
+    key_file = ctx.params.get("key_file")
+    return opened(url, key_file and read_key(key_file), makes=False)
 
 
 def takes_url(body: Body) -> Body:
@@ -367,7 +379,9 @@ class TaskId(click.types.StringParamType):
         """Return the recent task ids that start with `incomplete`."""
         from tessera.cli.common import completion
 
-        return completion.suggestions(ctx, incomplete, completion.tasks)
+        return completion.suggestions(
+            functools.partial(_store_for_completion, ctx), incomplete, completion.tasks
+        )
 
 
 class State(click.Choice[str]):
