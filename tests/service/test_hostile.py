@@ -179,7 +179,7 @@ def test_h13_a_chunked_body_ends_at_the_limit(service: Running) -> None:
 
 
 def test_h01_a_truncated_body_has_no_effect(service: Running) -> None:
-    """H01: 200 truncated bodies have no effect, leak no connections and do not disturb other clients."""
+    """H01: two hundred truncated bodies have no effect, leak no connections and disturb no other client."""
     service.queue("torn")
     for _ in range(200):
         with service.raw(head(service, "/v1/tasks", "content-length: 1000") + task(b'{"a": 1')):

@@ -11,7 +11,7 @@ import tessera
 from tessera.client import Client
 from tessera.lite.models import Claimed
 from tessera.testing import World
-from tests.lite.workspace_helpers import SECRETS, Steps, furnish, next_of, put
+from tests.lite.workspace_helpers import SECRETS, Steps, next_of, put, set_up_workspace
 from tests.service import tools
 from tests.service.pages.ui_client import UiClient
 from tests.service.running import Reply, Running, serving
@@ -27,7 +27,7 @@ def keys(service: Running) -> dict[str, str]:
     service.enqueue("plain")
     with tessera.open(str(service.store)) as store:
         for name, queue in WORKSPACES:
-            furnish(store, name, queue)
+            set_up_workspace(store, name, queue)
             for number in range(3):
                 put(store, name, queue, task_id=f"{name}-{number}")
     agents = {name: service.key(scopes=["agent:runtime"], workspace_id=name) for name, _ in WORKSPACES}
@@ -201,7 +201,7 @@ def test_a_service_completes_an_abandoned_claim(tmp_path: Any) -> None:
     """A winning claim abandoned by a crashed process gets its lease soon after a service starts."""
     world = World(now_us=int((time.time() - 300) * 1_000_000))
     with tessera.open(str(tmp_path / "store.db"), runtime=world.runtime()) as store:
-        furnish(store)
+        set_up_workspace(store)
         put(store)
         Steps(store, next_of(key="left")).until("settle_claim").die()
     with serving(tmp_path, TESSERA_REAP_SECONDS="1") as service:

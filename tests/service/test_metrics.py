@@ -23,7 +23,7 @@ from tessera import testing
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.upkeep.models import Diagnosis, FileFigures, LateQueue, TimeFigures
-from tests.lite.workspace_helpers import furnish
+from tests.lite.workspace_helpers import set_up_workspace
 from tests.service.running import Running, read_reply, serving
 
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
@@ -99,7 +99,7 @@ def test_workspace_metrics_require_an_admin_key(tmp_path: Path) -> None:
     with metrics_service(tmp_path) as (service, url):
         service.queue("plain")
         with tessera.open(str(service.store)) as store:
-            furnish(store, "ws_a", "drafts")
+            set_up_workspace(store, "ws_a", "drafts")
         public_metrics = httpx.get(url).text
         assert 'queue="plain"' in public_metrics
         assert "drafts" not in public_metrics

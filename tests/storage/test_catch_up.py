@@ -12,7 +12,7 @@ import tessera
 from tessera.core.limits import NOUNS_PER_CATCH_UP
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
-from tests.lite.workspace_helpers import furnish, put, won
+from tests.lite.workspace_helpers import put, set_up_workspace, won
 
 MIGRATION = next(text for _, name, text in migrate.migrations() if name == "recall")
 NEW = ("nouns", "reflexes", "nouns_words", "reflexes_words", "reflexes_parts")
@@ -77,7 +77,7 @@ def test_workspace_tasks_are_not_indexed(tmp_path: Path, world: World) -> None:
     """The brief of a workspace's dead task stays out of the index after an upgrade."""
     path = tmp_path / "old.db"
     with tessera.open(str(path), runtime=world.runtime()) as store:
-        furnish(store)
+        set_up_workspace(store)
         store.define_queue("drafts", max_attempts=1)
         put(store, brief="polish the brass lanterns")
         lease = won(store)

@@ -23,7 +23,7 @@ from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World, temporary_store
 from tests.alerts.receiver import Receiver
 from tests.alerts.rules import written
-from tests.lite.workspace_helpers import furnish, put
+from tests.lite.workspace_helpers import put, set_up_workspace
 from tests.service.running import serving
 
 
@@ -191,7 +191,7 @@ def test_concurrent_definitions_do_not_compete_for_a_number(
     store: tessera.Tessera, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Queues and the requirements of workspace tasks get consecutive numbers without a lost race."""
-    furnish(store)
+    set_up_workspace(store)
     put(store)
     names = [f"name-{number}" for number in range(60)]
     with caplog.at_level(logging.DEBUG, "tessera.storage"), ThreadPoolExecutor(20) as pool:

@@ -13,7 +13,7 @@ import tessera
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import FINDINGS_PER_CHECK_MAX
 from tessera.testing import LoopThread, open_on_loop, temporary_store
-from tests.lite.workspace_helpers import furnish, put, won
+from tests.lite.workspace_helpers import put, set_up_workspace, won
 from tests.upkeep.conftest import SampleStore
 from tests.upkeep.damage import DAMAGE, SERIAL
 from tests.upkeep.sample_data import sql
@@ -25,7 +25,7 @@ CHECKS += ["records", "tombstones", "documents", "blobs", "objects", "buckets", 
 def test_the_sample_store_verifies(sample: SampleStore) -> None:
     """The sample store verifies, and every check covers at least one item."""
     with sample.open() as store:
-        furnish(store)
+        set_up_workspace(store)
         put(store)
         won(store)
         verified = store.verify()
