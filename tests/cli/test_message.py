@@ -147,7 +147,7 @@ def test_count_requires_complete_coverage(message: MessageCli) -> None:
     rejected = message("sent", "h.alice", "--count", "--json", code=1)
     assert (rejected.stdout, rejected.stderr) == (
         "",
-        "error: incomplete_coverage: sent-message coverage is unavailable\n",
+        "error: incomplete_coverage: cannot count sent messages: this agent has no ledger\n",
     )
     assert message("sent", "h.alice").stdout == "# 0 sent message(s) for h.alice (unavailable)\n"
     message("send", "h.bob", "--as", "h.alice", "-m", "x")
@@ -240,7 +240,7 @@ def test_verify_reports_a_damaged_ledger(message: MessageCli) -> None:
     assert message("verify", "h.alice").stdout.startswith("ok   h.alice  1 message(s), since ")
     (message.catalog / "agents/h/alice/resources/sent/index.json").unlink()
     for args in (("verify",), ("verify", "h.alice")):
-        assert "BAD  h.alice  sender state exists without a sent head" in message(*args, code=1).stdout
+        assert "BAD  h.alice  the sent ledger has files but no index.json" in message(*args, code=1).stdout
     rejected = message("sent", "h.alice", code=1)
     assert (rejected.stdout, rejected.stderr[:22]) == ("", "error: ledger_damaged:")
 
@@ -281,4 +281,6 @@ def test_since_accepts_dates_durations_and_timestamps(message: MessageCli) -> No
     ]
 
     assert counted == ["1", "1", "1", "1", "0", "0"]
-    assert "not an instant: a date" in message("ls", "h.bob", "--since", "01/02/2026", code=2).stderr
+    assert (
+        "not a valid time: expected a date" in message("ls", "h.bob", "--since", "01/02/2026", code=2).stderr
+    )

@@ -75,7 +75,7 @@ def test_an_instant_is_read_as_it_is_typed(monkeypatch: pytest.MonkeyPatch) -> N
         assert milliseconds_since_1970(word, NOW) == milliseconds_since_1970(str(day), NOW)
     assert milliseconds_since_1970("1798000000", NOW) == milliseconds_since_1970("1798000000000", NOW)
     for doubtful in ("01/02/2024", "24.12.2026", "soon", "2026-13-01"):
-        with pytest.raises(ValueError, match="not an instant: a date"):
+        with pytest.raises(ValueError, match="not a valid time: expected a date"):
             milliseconds_since_1970(doubtful, NOW)
 
 
@@ -95,7 +95,7 @@ def test_unix_times_and_times_ago(text: str, expected: int) -> None:
     [
         ("202612241030", "write '2026-12-24 10:30'"), ("20261224103059", "write '2026-12-24 10:30:59'"),
         ("2026122410", "write '2026-12-24 10:00'"), ("3600", "add a unit"), ("90.5", "add a unit"),
-        ("-5", "not an instant"), ("-5 ago", "not an instant"), ("1e999", "not an instant"),
+        ("-5", "not a valid time"), ("-5 ago", "not a valid time"), ("1e999", "not a valid time"),
         ("1798270000000000", "in seconds or milliseconds"),
     ],
 )  # fmt: skip

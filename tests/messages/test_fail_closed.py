@@ -79,15 +79,20 @@ def test_in_flight_message_is_not_damage(mail: Mail, ledger: AgentFiles, upto: s
 @pytest.mark.parametrize(
     ("damage", "expected_error"),
     [
-        (lambda s, n: s.put_node({**n, "ordinal": 9}), "unexplained sent commit node"),
-        (lambda s, n: s.put_node({**n, "previous": None}), "unexplained sent commit node"),
-        (lambda s, n: s.put_node({**n, "rowDigest": "0" * 64}), "unexplained sent commit node"),
-        (lambda s, n: edit_document(s.directory("messages") / f"{OTHER}.json", body="5"),
-         "differs from uncommitted"),
+        (lambda s, n: s.put_node({**n, "ordinal": 9}), "the ledger does not list commit"),
+        (lambda s, n: s.put_node({**n, "previous": None}), "the ledger does not list commit"),
+        (lambda s, n: s.put_node({**n, "rowDigest": "0" * 64}), "the ledger does not list commit"),
+        (
+            lambda s, n: edit_document(s.directory("messages") / f"{OTHER}.json", body="5"),
+            "differs from uncommitted",
+        ),
         (lambda s, n: s.active.unlink(), "is missing its active marker"),
-        (lambda s, n: s.put("messages/1800000009999-aaaaaa.md.json", b""), "unexplained sent record"),
+        (
+            lambda s, n: s.put("messages/1800000009999-aaaaaa.md.json", b""),
+            "the ledger does not list message",
+        ),
     ],
-)  # fmt: skip
+)
 def test_in_flight_message_does_not_hide_damage(
     mail: Mail,
     ledger: AgentFiles,
@@ -132,20 +137,23 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: AgentFiles) -
 @pytest.mark.parametrize(
     ("damage", "expected_error"),
     [
-        (HEADS["missing"][0], "without a sent head"),
-        (HEADS["rolled back"][0], "unexplained sent record"),
-        (HEADS["corrupt"][0], "reading sent head"),
-        (HEADS["to a lost node"][0], "missing sent commit node"),
-        (HEADS["with one too many"][0], "sent commit ordinal mismatch"),
-        (ROWS["the newest missing"][0], "missing committed sent record"),
-        (lambda s: edit_document(row(s, 2), body="b"), "sent row digest mismatch"),
+        (HEADS["missing"][0], "but no index.json"),
+        (HEADS["rolled back"][0], "the ledger does not list message"),
+        (HEADS["corrupt"][0], "reading ledger index"),
+        (HEADS["to a lost node"][0], "missing ledger commit"),
+        (HEADS["with one too many"][0], "a ledger commit is out of sequence"),
+        (ROWS["the newest missing"][0], "the ledger lists a missing message"),
+        (
+            lambda s: edit_document(row(s, 2), body="b"),
+            "a sent message does not match its hash in the ledger",
+        ),
         (INTENTS["two"][0], "multiple pending"),
         (INTENTS["for an older row"][0], "missing its active marker"),
         (INTENTS["a pointer alone, to nothing"][0], "no recoverable pending record"),
         (INTENTS["a pointer alone, to an older row"][0], "no recoverable pending record"),
         (INTENTS["with the pointer to another"][0], "differs"),
     ],
-)  # fmt: skip
+)
 def test_send_rejects_damage_at_the_tip(
     mail: Mail, ledger: AgentFiles, bob: AgentFiles, damage: Damage, expected_error: str
 ) -> None:

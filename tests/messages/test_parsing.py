@@ -66,7 +66,7 @@ def parse_error(text: str | bytes, kind: type[Document] = Record) -> str:
         (V1.replace("1786550000123-abc123.md", "1786550000123-ABC123.md"), "invalid sent record filename"),
         (V1.replace("1786550000123-abc123.md", "1786550000123-abc123.md\\n"), "invalid sent record filename"),
     ],
-)  # fmt: skip
+)
 def test_invalid_record_is_rejected(text: str | bytes, expected_error: str) -> None:
     """Each malformed record is rejected with the expected error."""
     assert expected_error in parse_error(text)
@@ -75,20 +75,24 @@ def test_invalid_record_is_rejected(text: str | bytes, expected_error: str) -> N
 @pytest.mark.parametrize(
     ("text", "kind", "expected_error"),
     [
-        (HEAD.replace('"version":1', '"version":2'), Index, "unsupported sent head version 2"),
+        (HEAD.replace('"version":1', '"version":2'), Index, "unsupported ledger index version 2"),
         (HEAD.replace('"count":0', '"count":1'), Index, "count/tip mismatch"),
         (HEAD.replace("null", '"' + "a" * 64 + '"'), Index, "count/tip mismatch"),
-        (HEAD.replace('0,"tip":null', '1,"tip":"' + "A" * 64 + '"'), Index, "invalid sent head tip"),
-        (HEAD.replace('0,"tip":null', '1,"tip":"../x"'), Index, "invalid sent head tip"),
-        (NODE.replace('"version":1', '"version":2'), Node, "unsupported sent commit version 2"),
-        (NODE.replace("1786550000123-abc123.md", "x.md"), Node, "invalid sent commit filename"),
-        (NODE.replace('"previous":null', '"previous":"x"'), Node, "invalid sent commit predecessor"),
-        (NODE.replace('"rowDigest":"4', '"rowDigest":"G'), Node, "invalid sent row digest"),
-        (ACTIVE.replace('"version":1', '"version":2'), Active, "unsupported active sent version 2"),
-        (ACTIVE.replace("1786550000123-abc123.md", "x.md"), Active, "invalid active sent filename"),
+        (
+            HEAD.replace('0,"tip":null', '1,"tip":"' + "A" * 64 + '"'),
+            Index,
+            "invalid latest commit in the ledger index",
+        ),
+        (HEAD.replace('0,"tip":null', '1,"tip":"../x"'), Index, "invalid latest commit in the ledger index"),
+        (NODE.replace('"version":1', '"version":2'), Node, "unsupported ledger commit version 2"),
+        (NODE.replace("1786550000123-abc123.md", "x.md"), Node, "invalid ledger commit filename"),
+        (NODE.replace('"previous":null', '"previous":"x"'), Node, "invalid ledger commit predecessor"),
+        (NODE.replace('"rowDigest":"4', '"rowDigest":"G'), Node, "invalid message hash in a ledger commit"),
+        (ACTIVE.replace('"version":1', '"version":2'), Active, "unsupported in-flight message version 2"),
+        (ACTIVE.replace("1786550000123-abc123.md", "x.md"), Active, "invalid in-flight message filename"),
         (ACTIVE.replace('"recordDigest":"4', '"recordDigest":"'), Active, "invalid active sent"),
     ],
-)  # fmt: skip
+)
 def test_invalid_head_node_or_marker_is_rejected(
     text: str, kind: type[Document], expected_error: str
 ) -> None:

@@ -74,7 +74,7 @@ def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False
             return max(0, now_ms - int(ago * 1_000))
     except (ValueError, OverflowError):
         pass
-    raise ValueError(f"not an instant: {INSTANTS}")
+    raise ValueError(f"not a valid time: expected {INSTANTS}")
 
 
 def _unix_time(text: str, now_ms: int, *, any_integer: bool) -> int:
@@ -87,4 +87,4 @@ def _unix_time(text: str, now_ms: int, *, any_integer: bool) -> int:
         return int(found)
     if 0 < found < _MILLISECONDS_FROM:
         raise ValueError(f"ambiguous: for a time ago, add a unit ({text}s), or write a date (2026-12-24)")
-    raise ValueError(f"not an instant: {INSTANTS} in seconds or milliseconds")
+    raise ValueError(f"not a valid time: expected {INSTANTS} in seconds or milliseconds")

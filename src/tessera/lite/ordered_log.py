@@ -128,7 +128,7 @@ def rows_through(
     while after < sequence_number:
         page = yield from log.read(topic_id, after, min(PAGE_MAX, sequence_number - after))
         if not page:
-            raise Unavailable("the log does not show the message yet: try again in a few seconds")
+            raise Unavailable("the claim message is not in the ordered log yet: try again in a few seconds")
         rows += page
         after = page[-1].sequence_number
     return rows

@@ -51,7 +51,7 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
     """
     draft.validate()
     if draft.idempotency_key is not None:
-        raise InvalidRequest("external requester messages do not own an ordinary sent-message index")
+        raise InvalidRequest("an external mailbox has no list of sent messages")
     try:
         with ExitStack() as stack:
             if isinstance(to, Subject):

@@ -44,7 +44,7 @@ class Intent:
     def require_consistent(self) -> None:
         """Raise `LedgerDamaged` if the active pointer does not match the pending record."""
         if self.active is not None and self.record is not None and self.active != as_active(self.record):
-            raise LedgerDamaged("active sent intent differs from pending record")
+            raise LedgerDamaged("active.json does not match the pending message")
 
 
 class Ledger:
@@ -84,55 +84,57 @@ class Ledger:
         """Return the head, or None if there is none. Raises `LedgerDamaged` or `OSError`."""
         raw = self.sent.read_or_none(INDEX)
         return (
-            None if raw is None else ledger_documents.parse(Index, raw, f"sent head {self.sent.where(INDEX)}")
+            None
+            if raw is None
+            else ledger_documents.parse(Index, raw, f"ledger index {self.sent.where(INDEX)}")
         )
 
     def require_empty(self) -> None:
         """Raise `LedgerDamaged` if a ledger without a head contains other state. May raise `OSError`."""
         if self.intent().open or any(self.names(name) for name in (MESSAGES, COMMITS, KEYS)):
-            raise LedgerDamaged(f"sender state exists without a sent head: {self.sent.path}")
+            raise LedgerDamaged(f"the sent ledger has files but no index.json: {self.sent.path}")
 
     def intent(self) -> Intent:
         """Read the in-flight state, which has at most one pending record. Raises `LedgerDamaged` or
         `OSError`.
         """
         raw = self.sent.read_or_none(ACTIVE)
-        where = f"active sent intent {self.sent.where(ACTIVE)}"
+        where = f"in-flight message {self.sent.where(ACTIVE)}"
         active = None if raw is None else ledger_documents.parse(Active, raw, where)
         names = self.names(PENDING)
         if len(names) > 1:
-            raise LedgerDamaged(f"multiple pending sent intents: {self.sent.where(PENDING)}")
+            raise LedgerDamaged(f"more than one message is pending: {self.sent.where(PENDING)}")
         return Intent(active, self._pending(names[0]) if names else None)
 
     def _pending(self, name: str) -> Record:
-        stem = _stem(name, "pending sent record")
+        stem = _stem(name, "pending message")
         if not naming.is_digest(stem):
-            raise LedgerDamaged(f"invalid pending sent record digest {name!r}")
-        record = self._parsed(PENDING, name, Record, "pending sent record")
+            raise LedgerDamaged(f"invalid pending message digest {name!r}")
+        record = self._parsed(PENDING, name, Record, "pending message")
         assert record is not None
         if ledger_documents.digest(record) != stem:
-            raise LedgerDamaged(f"pending sent record digest mismatch: {name}")
+            raise LedgerDamaged(f"the pending message does not match its hash: {name}")
         return record
 
     def row(self, filename: str) -> Record | None:
         """Return a message's row, or None. Raises `LedgerDamaged` or `OSError`."""
         row = self._parsed(MESSAGES, filename + SUFFIX, Record, "sent record")
         if row is not None and row.filename != filename:
-            raise LedgerDamaged(f"sent record filename does not match its payload: {filename}{SUFFIX}")
+            raise LedgerDamaged(f"a sent message does not match its file name: {filename}{SUFFIX}")
         return row
 
     def node(self, name: str) -> Node | None:
         """Return the commit node with this digest, or None. Raises `LedgerDamaged` or `OSError`."""
-        node = self._parsed(COMMITS, name + SUFFIX, Node, "sent commit")
+        node = self._parsed(COMMITS, name + SUFFIX, Node, "ledger commit")
         if node is not None and ledger_documents.digest(node) != name:
-            raise LedgerDamaged(f"sent commit filename mismatch: {name}{SUFFIX}")
+            raise LedgerDamaged(f"a ledger commit does not match its file name: {name}{SUFFIX}")
         return node
 
     def receipt(self, name: str) -> Receipt | None:
         """Return the receipt with this key digest, or None. Raises `LedgerDamaged` or `OSError`."""
-        receipt = self._parsed(KEYS, name + SUFFIX, Receipt, "sent idempotency receipt")
+        receipt = self._parsed(KEYS, name + SUFFIX, Receipt, "idempotency key file")
         if receipt is not None and ledger_documents.key_digest(receipt.to, receipt.key) != name:
-            raise LedgerDamaged(f"sent key filename mismatch: {name}{SUFFIX}")
+            raise LedgerDamaged(f"an idempotency key file does not match its name: {name}{SUFFIX}")
         return receipt
 
     def names(self, directory: str) -> list[str]:
@@ -153,9 +155,9 @@ class Ledger:
             return None
         node = self.node(index.tip)
         if node is None:
-            raise LedgerDamaged(f"missing sent commit node {index.tip}")
+            raise LedgerDamaged(f"missing ledger commit {index.tip}")
         if node.ordinal != index.count:
-            raise LedgerDamaged(f"sent commit ordinal mismatch: {index.tip}")
+            raise LedgerDamaged(f"a ledger commit is out of sequence: {index.tip}")
         return node, self.committed_row(node)
 
     def committed_row(self, node: Node) -> Record:
@@ -164,9 +166,9 @@ class Ledger:
         """
         row = self.row(node.filename)
         if row is None:
-            raise LedgerDamaged(f"missing committed sent record {node.filename}")
+            raise LedgerDamaged(f"the ledger lists a missing message {node.filename}")
         if ledger_documents.digest(row) != node.row_digest:
-            raise LedgerDamaged(f"sent row digest mismatch: {node.filename}")
+            raise LedgerDamaged(f"a sent message does not match its hash in the ledger: {node.filename}")
         return row
 
     def _parsed(
@@ -186,9 +188,11 @@ def _stem(name: str, label: str) -> str:
 def require_newest(record: Record, newest: Record | None) -> None:
     """Raise `LedgerDamaged` unless a committed pending record without a pointer is the newest row."""
     if newest is None or newest.filename != record.filename:
-        raise LedgerDamaged(f"committed pending intent is missing its active marker: {record.filename}")
+        raise LedgerDamaged(f"active.json is missing for the committed message: {record.filename}")
     if newest != record:
-        raise LedgerDamaged(f"committed pending intent differs from head tip: {record.filename}")
+        raise LedgerDamaged(
+            f"the pending message does not match the ledger's latest entry: {record.filename}"
+        )
 
 
 def as_active(record: Record) -> Active:

@@ -40,11 +40,11 @@ class Index(Document, frozen=True):
     def fault(self) -> str | None:
         """Validate the version, the integer ranges, and that the count agrees with the tip."""
         if self.version != 1:
-            return f"unsupported sent head version {self.version}"
+            return f"unsupported ledger index version {self.version}"
         if (self.count == 0) != (self.tip is None):
-            return "sent head count/tip mismatch"
+            return "the ledger index's count and latest commit disagree"
         if self.tip is not None and not naming.is_digest(self.tip):
-            return "invalid sent head tip"
+            return "invalid latest commit in the ledger index"
         return _range_fault(self.since, self.count)
 
 
@@ -58,10 +58,10 @@ class Active(Document, frozen=True, rename={"record_digest": "recordDigest"}):
     def fault(self) -> str | None:
         """Validate the version, filename and digest."""
         if self.version != 1:
-            return f"unsupported active sent version {self.version}"
+            return f"unsupported in-flight message version {self.version}"
         if not naming.is_filename(self.filename):
-            return "invalid active sent filename"
-        return None if naming.is_digest(self.record_digest) else "invalid active sent digest"
+            return "invalid in-flight message filename"
+        return None if naming.is_digest(self.record_digest) else "invalid in-flight message digest"
 
 
 class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
@@ -76,12 +76,16 @@ class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
     def fault(self) -> str | None:
         """Validate the version, filename, digests and ordinal."""
         if self.version != 1:
-            return f"unsupported sent commit version {self.version}"
+            return f"unsupported ledger commit version {self.version}"
         if not naming.is_filename(self.filename):
-            return "invalid sent commit filename"
+            return "invalid ledger commit filename"
         if self.previous is not None and not naming.is_digest(self.previous):
-            return "invalid sent commit predecessor"
-        return _range_fault(self.ordinal) if naming.is_digest(self.row_digest) else "invalid sent row digest"
+            return "invalid ledger commit predecessor"
+        return (
+            _range_fault(self.ordinal)
+            if naming.is_digest(self.row_digest)
+            else "invalid message hash in a ledger commit"
+        )
 
 
 class Receipt(Document, frozen=True, rename={"record_digest": "recordDigest"}):
@@ -96,10 +100,10 @@ class Receipt(Document, frozen=True, rename={"record_digest": "recordDigest"}):
     def fault(self) -> str | None:
         """Validate the version, filename and digest."""
         if self.version != 1:
-            return f"unsupported sent key version {self.version}"
+            return f"unsupported idempotency key file version {self.version}"
         if not naming.is_filename(self.filename):
-            return "invalid sent key filename"
-        return None if naming.is_digest(self.record_digest) else "invalid sent key digest"
+            return "invalid idempotency key file filename"
+        return None if naming.is_digest(self.record_digest) else "invalid idempotency key file digest"
 
 
 _RECORD_NAMES: Final = {

@@ -67,13 +67,21 @@ def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
 def reserve(publication: Publication) -> None:
     """Write the pending record, named by its digest, which fixes the message's content (step 4)."""
     name = ledger_documents.digest(publication.record) + SUFFIX
-    _ensure_file(publication.ledger.made(PENDING), name, publication.record, "pending sent record collision")
+    _ensure_file(
+        publication.ledger.made(PENDING),
+        name,
+        publication.record,
+        "the pending message exists with different content",
+    )
 
 
 def activate(publication: Publication) -> None:
     """Write the active pointer, which marks this as the only publication in flight (step 5)."""
     _ensure_file(
-        publication.ledger.sent, ACTIVE, as_active(publication.record), "active sent intent collision"
+        publication.ledger.sent,
+        ACTIVE,
+        as_active(publication.record),
+        "active.json exists with different content",
     )
 
 
@@ -88,7 +96,12 @@ def deliver(publication: Publication) -> None:
 def record_row(publication: Publication) -> None:
     """Write the sender's row, which is identical to the pending record (step 7)."""
     directory = publication.ledger.made(MESSAGES)
-    _ensure_file(directory, publication.record.filename + SUFFIX, publication.record, "sent record collision")
+    _ensure_file(
+        directory,
+        publication.record.filename + SUFFIX,
+        publication.record,
+        "a sent message exists with different content",
+    )
 
 
 def link_node(publication: Publication) -> None:
@@ -98,7 +111,7 @@ def link_node(publication: Publication) -> None:
         publication.ledger.made(COMMITS),
         ledger_documents.digest(node) + SUFFIX,
         node,
-        "sent commit collision",
+        "a ledger commit exists with different content",
     )
 
 
@@ -106,7 +119,7 @@ def commit_head(publication: Publication) -> None:
     """Advance the head to the new node, after which the message counts as sent (step 9)."""
     node = next_node(publication.index, publication.record)
     if node.ordinal > ledger_documents.U64_MAX:
-        raise LedgerDamaged("sent commit count overflow")
+        raise LedgerDamaged("the ledger has too many commits")
     publication.index = Index(1, publication.index.since, node.ordinal, ledger_documents.digest(node))
     publication.ledger.sent.replace(INDEX, ledger_documents.canonical_bytes(publication.index))
 
@@ -116,7 +129,12 @@ def publish_receipt(publication: Publication) -> None:
     if publication.record.idempotency_key is not None:
         name = receipt_name(publication.record) + SUFFIX
         receipt = as_receipt(publication.record)
-        _ensure_file(publication.ledger.made(KEYS), name, receipt, "sent idempotency-key collision")
+        _ensure_file(
+            publication.ledger.made(KEYS),
+            name,
+            receipt,
+            "an idempotency key file exists with different content",
+        )
 
 
 def clear_pending(publication: Publication) -> None:

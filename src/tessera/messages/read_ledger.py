@@ -107,21 +107,23 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
     name = index.tip
     for ordinal in range(index.count, 0, -1):
         if name is None:
-            raise LedgerDamaged(f"sent commit count/genesis mismatch: {ordinal} nodes are missing")
+            raise LedgerDamaged(
+                f"the ledger's length does not match its index: {ordinal} commits are missing"
+            )
         node = ledger.node(name)
         if node is None:
-            raise LedgerDamaged(f"missing sent commit node {name}")
+            raise LedgerDamaged(f"missing ledger commit {name}")
         if node.ordinal != ordinal:
             raise LedgerDamaged(
-                f"sent commit ordinal mismatch: {name} has {node.ordinal}, expected {ordinal}"
+                f"a ledger commit is out of sequence: {name} has {node.ordinal}, expected {ordinal}"
             )
         if node.filename in chain.rows:
-            raise LedgerDamaged(f"sent commit chain references one row more than once: {node.filename}")
+            raise LedgerDamaged(f"the ledger lists a message twice: {node.filename}")
         chain.rows[node.filename] = ledger.committed_row(node)
         chain.nodes.add(name)
         name = node.previous
     if name is not None:
-        raise LedgerDamaged(f"sent commit count/genesis mismatch: {name} precedes the first node")
+        raise LedgerDamaged(f"the ledger's length does not match its index: {name} precedes the first commit")
     return chain
 
 
@@ -141,13 +143,13 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
         return
     if active.filename not in chain.rows:
         if intent.record is None:
-            raise LedgerDamaged(f"active sent intent {active.filename} is not committed")
+            raise LedgerDamaged(f"in-flight message {active.filename} is not committed")
         return
     assert chain.newest is not None
     if chain.newest.filename != active.filename:
-        raise LedgerDamaged(f"active sent intent {active.filename} was committed before the newest row")
+        raise LedgerDamaged(f"in-flight message {active.filename} was committed before the latest message")
     if ledger_documents.digest(chain.newest) != active.record_digest:
-        raise LedgerDamaged(f"active sent intent {active.filename} differs from committed row")
+        raise LedgerDamaged(f"in-flight message {active.filename} does not match the committed message")
 
 
 def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> None:
@@ -157,14 +159,14 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
         if filename in chain.rows:
             continue
         if intent.active is None or filename != intent.active.filename:
-            raise LedgerDamaged(f"unexplained sent record {filename}")
+            raise LedgerDamaged(f"the ledger does not list message {filename}")
         extra = ledger.row(filename)
         if extra is None or ledger_documents.digest(extra) != intent.active.record_digest:
-            raise LedgerDamaged(f"active sent intent differs from uncommitted row {filename}")
+            raise LedgerDamaged(f"active.json does not match the uncommitted message {filename}")
         explained = explained | {ledger_documents.digest(next_node(index, extra))}
-    for name in ledger.stems(COMMITS, "sent commit"):
+    for name in ledger.stems(COMMITS, "ledger commit"):
         if name not in explained:
-            raise LedgerDamaged(f"unexplained sent commit node {name}")
+            raise LedgerDamaged(f"the ledger does not list commit {name}")
 
 
 def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
@@ -175,14 +177,14 @@ def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
     in_flight = {document.filename for document in (intent.active, intent.record) if document is not None}
     keyed = [row for row in chain.rows.values() if row.idempotency_key is not None]
     expected = {receipt_name(row): row for row in keyed}
-    found = set(ledger.stems(KEYS, "sent key"))
+    found = set(ledger.stems(KEYS, "idempotency key file"))
     for name in found:
         receipt = ledger.receipt(name)
         if name not in expected:
-            raise LedgerDamaged(f"unexplained sent idempotency receipt {name}{SUFFIX}")
+            raise LedgerDamaged(f"the ledger does not list idempotency key file {name}{SUFFIX}")
         if receipt != as_receipt(expected[name]):
-            raise LedgerDamaged(f"sent idempotency receipt differs from committed row: {name}{SUFFIX}")
+            raise LedgerDamaged(f"idempotency key file does not match the committed message: {name}{SUFFIX}")
     for row in keyed:
         name = receipt_name(row)
         if expected[name] is not row or (name not in found and row.filename not in in_flight):
-            raise LedgerDamaged(f"committed sent row is missing its idempotency receipt: {row.filename}")
+            raise LedgerDamaged(f"the idempotency key file is missing for message: {row.filename}")

@@ -41,7 +41,7 @@ def recover(
     row = ledger.row(intent.record.filename)
     if row is not None:
         if row != intent.record:
-            raise LedgerDamaged(f"active sent intent differs from sender row {row.filename}")
+            raise LedgerDamaged(f"active.json does not match the stored message {row.filename}")
         publish.run_steps(publication, runtime)  # The row proves that the message was delivered.
         return publication.index, intent.record
     with recipients(intent.record) as publication.recipient:
@@ -57,12 +57,12 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
     newest = None if tip is None else tip[1]
     if active is not None and newest is not None and newest.filename == active.filename:
         if ledger_documents.digest(newest) != active.record_digest:
-            raise LedgerDamaged(f"committed active intent differs from sender row {active.filename}")
+            raise LedgerDamaged(f"active.json does not match the committed message {active.filename}")
         if record is not None and record != newest:
-            raise LedgerDamaged("active sent intent differs from pending record")
+            raise LedgerDamaged("active.json does not match the pending message")
         return newest
     if active is not None and record is None:
-        raise LedgerDamaged(f"active sent intent {active.filename} has no recoverable pending record")
+        raise LedgerDamaged(f"in-flight message {active.filename} has no pending file to recover from")
     if active is not None or record is None or ledger.row(record.filename) is None:
         return None
     require_newest(record, newest)

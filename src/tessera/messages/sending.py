@@ -147,7 +147,7 @@ def recipient_of(record: Record, book: Book, contested: legacy_identities.Contes
     """
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
     if party.id is None:
-        raise Unattributed(f"{record.to!r} is a legacy bus identity that a migration reassigned")
+        raise Unattributed(f"{record.to!r} is an old name that two agents shared: send to an id instead")
     if party.kind != "agent":
         raise InvalidState(f"{record.to!r} is a {party.kind} address")
     found = [subject for subject in book.subjects if subject.agent.known_id == party.id]
@@ -228,9 +228,11 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
         return None
     row = locked.ledger.row(receipt.filename)
     if row is None or ledger_documents.digest(row) != receipt.record_digest:
-        raise LedgerDamaged(f"sent key record mismatch: {receipt.filename}")
+        raise LedgerDamaged(f"an idempotency key file does not match its message: {receipt.filename}")
     if not _same_operation(locked, row, record):
-        raise IdempotencyConflict("message idempotency key reused with different content")
+        raise IdempotencyConflict(
+            "the idempotency key was already used for a different message: choose a new key"
+        )
     return row.filename
 
 

@@ -53,5 +53,5 @@ def require_parked(tx: Transaction, task: TaskRow) -> None:
     if task.state == WAITING and task.wait_reason == INPUT:
         return
     if task.parks and any(row.park == task.parks for row in tx.all("inputs_of", serial=task.serial)):
-        raise InvalidState(f"the task is not parked: it was already resumed from park {task.parks}")
+        raise InvalidState(f"the task is not parked: it was already resumed (park {task.parks})")
     raise InvalidState("the task is not parked")

@@ -81,7 +81,7 @@ class Feeds:
         """Move the head to an entry's cursor. A gap is recorded, so that `verify` accepts it."""
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
-            raise Conflict("the export's next item does not continue the store's feed")
+            raise Conflict("items are missing between the store's copy of this feed and the export's")
         if unused_up_to > feed.head:
             self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
         feed.head = entry.cursor

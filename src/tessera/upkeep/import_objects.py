@@ -60,7 +60,7 @@ class Objects:
         elif stored.description == BUILT_IN_BUCKETS.get(name) and stored.bucket:
             plan.add("describe_bucket", bucket=stored.bucket, description=description)
         else:
-            raise LeftOut("kept the store's existing description, which is different")
+            raise LeftOut("the store already has a different description, which was kept")
         self._buckets[name] = replace(stored, description=description)
         plan.record("bucket_defined", bucket=name)
         return True
@@ -86,7 +86,7 @@ class Objects:
         if row.version <= head:
             raise LeftOut("the store's object has newer versions but is missing some of the exported ones")
         if head and (row.version != head + 1 or entry.oldest):
-            raise Conflict("the export's next version does not continue the store's object")
+            raise Conflict("versions are missing between the store's copy of this object and the export's")
         self._new.setdefault(name, {})[row.version] = row
         plan.add("import_object", row, bucket=entry.bucket)
         return True

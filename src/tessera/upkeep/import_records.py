@@ -48,7 +48,7 @@ class Records:
         if row.version <= head:
             return False
         if head and (row.version != head + 1 or entry.oldest):
-            raise LeftOut("the store has an earlier version, and the export has none that continues it")
+            raise LeftOut("versions are missing between the store's copy of this record and the export's")
         if not head:
             self._plan.count_removed("records", row.store, row.version - 1)
         self._plan.add("insert_record", row)

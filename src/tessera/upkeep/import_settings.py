@@ -77,7 +77,7 @@ class Settings:
         queue = plan.queue(entry.queue).queue
         if (text := self._instructions.get((queue, kind))) is not None:
             if text != entry.text:
-                raise LeftOut("kept the store's existing instructions, which are different")
+                raise LeftOut("the store already has different instructions, which were kept")
             return False
         text_sizes.check_text_size(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
         plan.add(
@@ -124,7 +124,7 @@ class Settings:
         slots.checked(due_slots.times_of(row))
         if (stored := self._schedules.get(row.name)) is not None:
             if _definition(stored) != _definition(row):
-                raise LeftOut("kept the store's existing schedule of this name, which is different")
+                raise LeftOut("the store already has a different schedule with this name, which was kept")
             return False
         plan.add("save_schedule", row)
         self._schedules[row.name] = row
@@ -136,7 +136,7 @@ class Settings:
         row = CostRow(*key, entry.jobs, entry.unpriced, entry.cost_usd)
         if (stored := self._costs.get(key)) is not None:
             if stored != row:
-                raise LeftOut("kept the store's existing costs for this day, which are different")
+                raise LeftOut("the store already has different costs for this day, which were kept")
             return False
         self._plan.add("keep_removed_cost", row)
         self._costs[key] = row

@@ -15,7 +15,7 @@ NO_SUBJECT = "(no subject)"
 def certain_count(history: json_rows.SentMessages) -> int:
     """Return the number of sent messages, or raise `IncompleteCoverage` if the history is incomplete."""
     if isinstance(history.coverage, json_rows.Unavailable):
-        raise IncompleteCoverage("sent-message coverage is unavailable")
+        raise IncompleteCoverage("cannot count sent messages: this agent has no ledger")
     if isinstance(history.coverage, json_rows.Partial):
         raise IncompleteCoverage(f"sent-message coverage is partial ({history.coverage.pending} pending)")
     return len(history.messages)
