@@ -223,7 +223,7 @@ def test_add_move_and_retire_agents(message: MessageCli) -> None:
     assert added == "legacy-1\n"
     assert message("agents", "move", "h.carol", "h.caroline").stdout == "legacy-1  h.caroline\n"
     assert message("agents", "retire", "--id", "legacy-1").stdout == "legacy-1  (retired)\n"
-    assert "folder:   agents/h/carol" in message("agents", "show", "--id", "legacy-1").stdout
+    assert "path:     agents/h/carol" in message("agents", "show", "--id", "legacy-1").stdout
     assert "exactly one of ADDRESS and --id" in message("agents", "retire", code=2).stderr
     assert message("migrate-ids").stdout == "# 0 agent(s) changed\n"
     (message.catalog / "agents/h/carol/agent.json").write_text("{")

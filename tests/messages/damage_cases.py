@@ -143,7 +143,7 @@ ROWS: dict[str, tuple[Damage, str]] = {
         lambda s: edit_document(row(s), body="another\n"),
         "a sent message does not match its hash in the ledger: 1800000001000",
     ),
-    "swapped": (lambda s: row(s, 0).write_bytes(row(s, 1).read_bytes()), "does not match its payload"),
+    "swapped": (lambda s: row(s, 0).write_bytes(row(s, 1).read_bytes()), "does not match its file name"),
     "corrupt": (lambda s: row(s).write_bytes(row(s).read_bytes()[:-2]), "reading sent record"),
     "of another version": (lambda s: edit_document(row(s), version=3), "unsupported sent record version 3"),
     "with an unknown field": (lambda s: edit_document(row(s), more=1), "unknown field `more`"),
@@ -168,11 +168,11 @@ NODES: dict[str, tuple[Damage, str]] = {
         lambda s: edit_document(node(s), ordinal=7),
         "a ledger commit does not match its file name",
     ),
-    "with a wrong ordinal": (lambda s: relink(s, 1, ordinal=7), "ordinal mismatch: .* has 7, expected 2"),
+    "with a wrong ordinal": (lambda s: relink(s, 1, ordinal=7), "out of sequence: .* has 7, expected 2"),
     "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "missing ledger commit 000"),
     "that ends too early": (lambda s: relink(s, 1, previous=None), "does not match its index: 1 commits"),
     "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "does not match its index: 000"),
-    "for one row twice": (lambda s: relink(s, 1, **same_row(s)), "references one row more than once"),
+    "for one row twice": (lambda s: relink(s, 1, **same_row(s)), "lists a message twice"),
     "for a lost row": (lambda s: relink(s, 1, filename=OTHER), f"the ledger lists a missing message {OTHER}"),
     "for another row": (
         lambda s: relink(s, 1, rowDigest="0" * 64),
@@ -184,8 +184,8 @@ NODES: dict[str, tuple[Damage, str]] = {
     "not named .json": (lambda s: s.put("commits/x", b""), "unexpected ledger commit entry 'x'"),
 }
 KEYS: dict[str, tuple[Damage, str]] = {
-    "missing": (lambda s: receipt(s).unlink(), "is missing its idempotency receipt"),
-    "for two rows": (repeated_key, f"is missing its idempotency receipt: {OTHER}"),
+    "missing": (lambda s: receipt(s).unlink(), "key file is missing for message"),
+    "for two rows": (repeated_key, f"key file is missing for message: {OTHER}"),
     "extra": (foreign_receipt, "the ledger does not list idempotency key file"),
     "for another row": (
         lambda s: edit_document(receipt(s), recordDigest="0" * 64),
@@ -210,10 +210,19 @@ INTENTS: dict[str, tuple[Damage, str]] = {
     "two": (lambda s: (add_pending(s, 2), add_pending(s, 2, body="b")), "more than one message is pending"),
     "not named .json": (lambda s: s.put("pending/x", b""), "unexpected pending message entry 'x'"),
     "not named by a digest": (lambda s: s.put("pending/x.json", b""), "invalid pending message digest"),
-    "under another digest": (lambda s: s.put(f"pending/{'0' * 64}.json", load(row(s))), "digest mismatch"),
+    "under another digest": (
+        lambda s: s.put(f"pending/{'0' * 64}.json", load(row(s))),
+        "does not match its hash",
+    ),
     "without filename": (lambda s: add_pending(s, 2, filename="x.md"), "invalid sent record filename"),
-    "for an older row": (lambda s: add_pending(s, 1), "is missing its active marker: 1800000001000"),
-    "for the newest row, but another": (lambda s: add_pending(s, 2, body="b"), "differs from head tip"),
+    "for an older row": (
+        lambda s: add_pending(s, 1),
+        "active.json is missing for the committed message: 1800000001000",
+    ),
+    "for the newest row, but another": (
+        lambda s: add_pending(s, 2, body="b"),
+        "does not match the ledger's latest entry",
+    ),
     "with the pointer to another": (
         lambda s: (add_pending(s, 2, True), edit_document(s.active, recordDigest="0" * 64)),
         "active.json does not match the pending message",
@@ -222,12 +231,15 @@ INTENTS: dict[str, tuple[Damage, str]] = {
         lambda s: s.put_active({**load(row(s)), "filename": OTHER}),
         f"in-flight message {OTHER} is not committed",
     ),
-    "a pointer alone, to an older row": (lambda s: s.put_active(load(row(s, 1))), "before the newest row"),
+    "a pointer alone, to an older row": (
+        lambda s: s.put_active(load(row(s, 1))),
+        "before the latest message",
+    ),
     "a pointer alone, to another row": (
         lambda s: s.put_active({**load(row(s, 2)), "body": "b"}),
         "does not match the committed message",
     ),
-    "both, for an older row": (lambda s: add_pending(s, 1, True), "before the newest row"),
+    "both, for an older row": (lambda s: add_pending(s, 1, True), "before the latest message"),
     "a corrupt pointer": (lambda s: s.active.write_bytes(b"{}"), "reading in-flight message"),
     "a pointer of another version": (
         lambda s: (s.put_active(load(row(s, 2))), edit_document(s.active, version=2)),

@@ -84,9 +84,9 @@ def test_in_flight_message_is_not_damage(mail: Mail, ledger: AgentFiles, upto: s
         (lambda s, n: s.put_node({**n, "rowDigest": "0" * 64}), "the ledger does not list commit"),
         (
             lambda s, n: edit_document(s.directory("messages") / f"{OTHER}.json", body="5"),
-            "differs from uncommitted",
+            "does not match the uncommitted",
         ),
-        (lambda s, n: s.active.unlink(), "is missing its active marker"),
+        (lambda s, n: s.active.unlink(), "active.json is missing for the committed message"),
         (
             lambda s, n: s.put("messages/1800000009999-aaaaaa.md.json", b""),
             "the ledger does not list message",
@@ -147,11 +147,11 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: AgentFiles) -
             lambda s: edit_document(row(s, 2), body="b"),
             "a sent message does not match its hash in the ledger",
         ),
-        (INTENTS["two"][0], "multiple pending"),
-        (INTENTS["for an older row"][0], "missing its active marker"),
-        (INTENTS["a pointer alone, to nothing"][0], "no recoverable pending record"),
-        (INTENTS["a pointer alone, to an older row"][0], "no recoverable pending record"),
-        (INTENTS["with the pointer to another"][0], "differs"),
+        (INTENTS["two"][0], "more than one message is pending"),
+        (INTENTS["for an older row"][0], "active.json is missing for the committed message"),
+        (INTENTS["a pointer alone, to nothing"][0], "no pending file to recover from"),
+        (INTENTS["a pointer alone, to an older row"][0], "no pending file to recover from"),
+        (INTENTS["with the pointer to another"][0], "does not match the committed message"),
     ],
 )
 def test_send_rejects_damage_at_the_tip(

@@ -210,7 +210,7 @@ def test_an_old_message_in_flight_to_a_contested_identity_is_stuck(legacy: Mail,
     record = {**sent.rows()[0], "filename": OLD.replace("aaaaaa", "bbbbbb"), "to": "h.twin"}
     sent.put_pending(record)
 
-    with pytest.raises(PendingStuck, match="a legacy bus identity that a migration reassigned"):
+    with pytest.raises(PendingStuck, match="an old name that two agents shared"):
         legacy.send("h.old", ALICE, "x")
     assert AgentFiles(catalog, "h.twin").inbox() == []
 

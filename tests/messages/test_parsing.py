@@ -76,8 +76,8 @@ def test_invalid_record_is_rejected(text: str | bytes, expected_error: str) -> N
     ("text", "kind", "expected_error"),
     [
         (HEAD.replace('"version":1', '"version":2'), Index, "unsupported ledger index version 2"),
-        (HEAD.replace('"count":0', '"count":1'), Index, "count/tip mismatch"),
-        (HEAD.replace("null", '"' + "a" * 64 + '"'), Index, "count/tip mismatch"),
+        (HEAD.replace('"count":0', '"count":1'), Index, "count and latest commit disagree"),
+        (HEAD.replace("null", '"' + "a" * 64 + '"'), Index, "count and latest commit disagree"),
         (
             HEAD.replace('0,"tip":null', '1,"tip":"' + "A" * 64 + '"'),
             Index,
@@ -90,7 +90,7 @@ def test_invalid_record_is_rejected(text: str | bytes, expected_error: str) -> N
         (NODE.replace('"rowDigest":"4', '"rowDigest":"G'), Node, "invalid message hash in a ledger commit"),
         (ACTIVE.replace('"version":1', '"version":2'), Active, "unsupported in-flight message version 2"),
         (ACTIVE.replace("1786550000123-abc123.md", "x.md"), Active, "invalid in-flight message filename"),
-        (ACTIVE.replace('"recordDigest":"4', '"recordDigest":"'), Active, "invalid active sent"),
+        (ACTIVE.replace('"recordDigest":"4', '"recordDigest":"'), Active, "invalid in-flight message"),
     ],
 )
 def test_invalid_head_node_or_marker_is_rejected(

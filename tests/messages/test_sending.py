@@ -115,7 +115,7 @@ def test_same_key_with_other_content_conflicts(
     mail.send(ALICE, BOB, **fields, idempotency_key="k")
     before = snapshot(alice.path)
 
-    with pytest.raises(IdempotencyConflict, match="reused with different content"):
+    with pytest.raises(IdempotencyConflict, match="already used for a different message"):
         mail.send(ALICE, BOB, **{**fields, **other}, idempotency_key="k")
 
     assert snapshot(alice.path) == before

@@ -86,7 +86,7 @@ def test_only_parked_tasks(harness: StoreHarness) -> None:
     resumed = harness.parked().task_id
     harness.store.resume(resumed, 1)
     error = refused(harness, "invalid_state", harness.store.resume, resumed, 2)
-    assert error.detail == "the task is not parked: it was already resumed from park 1"
+    assert error.detail == "the task is not parked: it was already resumed (park 1)"
 
 
 def test_a_park_whose_time_is_up(harness: StoreHarness) -> None:

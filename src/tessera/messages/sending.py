@@ -147,7 +147,7 @@ def recipient_of(record: Record, book: Book, contested: legacy_identities.Contes
     """
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
     if party.id is None:
-        raise Unattributed(f"{record.to!r} is an old name that two agents shared: send to an id instead")
+        raise Unattributed(f"{record.to!r} is an old name that two agents shared")
     if party.kind != "agent":
         raise InvalidState(f"{record.to!r} is a {party.kind} address")
     found = [subject for subject in book.subjects if subject.agent.known_id == party.id]

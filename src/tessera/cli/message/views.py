@@ -129,7 +129,7 @@ def agent_details(subject: agents.Subject) -> str:
         "address": agent.bus_address or "(retired)",
         "name": agent.name,
         "identity": agent.legacy_identity,
-        "folder": subject.place,
+        "path": subject.place,
     }
     return "\n".join(f"{name + ':':<10}{_line(value)}" for name, value in fields.items() if value)
 
