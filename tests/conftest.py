@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -45,6 +46,20 @@ def default_signals() -> Iterator[None]:
     yield
     for number in ignored:
         signal.signal(number, signal.SIG_IGN)
+
+
+@pytest.fixture
+def closed_port() -> Iterator[int]:
+    """A reserved loopback port on which nothing listens."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved.getsockname()[1]
+
+
+@pytest.fixture
+def unreachable_url(closed_port: int) -> str:
+    """The URL of a service that refuses connections."""
+    return f"http://127.0.0.1:{closed_port}"
 
 
 @pytest.fixture

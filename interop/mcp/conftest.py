@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 TOOLS = Path(__file__).parents[2] / ".venv" / "mcp" / "node_modules"
 NODE_VERSION_MIN = (22, 19)  # required by the MCP inspector
@@ -42,7 +42,7 @@ def run() -> Run:
 
 
 @pytest.fixture(scope="module")
-def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
     """Yield a running service. Afterwards, check that it logged no traceback."""
     with serving(tmp_path_factory.mktemp("service")) as running:
         running.queue("q")

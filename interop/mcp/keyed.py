@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tests.service.running import HOST, Running
+from tests.service.running import HOST, RunningService
 
 _SKIPPED_HEADERS = {"connection", "transfer-encoding", "content-length", "date", "server"}
 
 
 @contextmanager
-def keyed(service: Running, key: str) -> Iterator[str]:
+def keyed(service: RunningService, key: str) -> Iterator[str]:
     """Run a proxy for the service and yield its `/mcp` URL.
 
     Apart from the added key, requests and responses are forwarded unchanged, including the Host header.

@@ -13,13 +13,13 @@ import pytest
 from interop.mcp.applies import APPLICABLE, is_excluded
 from interop.mcp.conftest import Run
 from interop.mcp.keyed import keyed
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 SUITE = "conformance/dist/index.js"
 
 
 @pytest.fixture(scope="module")
-def url(service: Running) -> Iterator[str]:
+def url(service: RunningService) -> Iterator[str]:
     """Yield an MCP URL that needs no API key."""
     with keyed(service, service.admin) as url:
         yield url

@@ -6,13 +6,15 @@ import json
 from typing import Any
 
 from interop.mcp.conftest import Run
-from tests.service.running import HOST, Running
-from tests.service.tools import SEVEN
+from tests.service.running import HOST, RunningService
+from tests.service.tools import DEFAULT_TOOLS
 
 INSPECTOR = "inspector/clients/launcher/build/index.js"
 
 
-def inspect(run: Run, service: Running, method: str, *more: str, key: str | None = None) -> tuple[int, Any]:
+def inspect(
+    run: Run, service: RunningService, method: str, *more: str, key: str | None = None
+) -> tuple[int, Any]:
     """Run the inspector and return its exit code with its JSON output, or with its stderr."""
     process = run(
         INSPECTOR,
@@ -31,17 +33,17 @@ def inspect(run: Run, service: Running, method: str, *more: str, key: str | None
     ) else process.stderr
 
 
-def tool(run: Run, service: Running, name: str, **arguments: Any) -> tuple[int, Any]:
+def tool(run: Run, service: RunningService, name: str, **arguments: Any) -> tuple[int, Any]:
     """Call a tool and return the inspector's exit code and output."""
     options = [word for field, value in arguments.items() for word in ("--tool-arg", f"{field}={value}")]
     return inspect(run, service, "tools/call", "--tool-name", name, *options)
 
 
-def test_h04_inspector_lists_and_calls_the_tools(run: Run, service: Running) -> None:
+def test_h04_inspector_lists_and_calls_the_tools(run: Run, service: RunningService) -> None:
     """H04: the inspector lists the seven tools, claims and submits a task, and reports an error result."""
     task_id = service.enqueue("q", brief={"do": "it"})
     code, listed = inspect(run, service, "tools/list")
-    assert (code, [entry["name"] for entry in listed["tools"]]) == (0, SEVEN)
+    assert (code, [entry["name"] for entry in listed["tools"]]) == (0, DEFAULT_TOOLS)
 
     code, claimed = tool(run, service, "claim", queue="q", worker="w")
     lease = claimed["structuredContent"]["lease"]
@@ -56,7 +58,7 @@ def test_h04_inspector_lists_and_calls_the_tools(run: Run, service: Running) -> 
     assert json.loads(rejected["content"][0]["text"])["code"] == "stale_lease"
 
 
-def test_wrong_key_is_rejected(run: Run, service: Running) -> None:
+def test_wrong_key_is_rejected(run: Run, service: RunningService) -> None:
     """A wrong API key cannot list the tools."""
     code, output = inspect(run, service, "tools/list", key="tessera_of_nobody")
 

@@ -9,12 +9,12 @@ from pathlib import Path
 import tessera
 from tests.alerts.receiver import Received, Receiver
 from tests.alerts.rules import written
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 QUESTIONS = '[[rules]]\nwhen = "question"\ntell = ["desk"]\nrepeat = "1s"\n'
 
 
-def parked(service: Running, task_id: str, reason: str = "which one?") -> float:
+def parked(service: RunningService, task_id: str, reason: str = "which one?") -> float:
     """Park a new task with a question, and return the current time."""
     service.enqueue("q", task_id=task_id)
     token = service.claim("q").json["fencing_token"]
@@ -30,7 +30,7 @@ SCHEMA = {
 }
 
 
-def asked(service: Running, task_id: str) -> float:
+def asked(service: RunningService, task_id: str) -> float:
     """Ask a question with an answer schema without parking its task, and return the current time."""
     service.enqueue("q", task_id=task_id)
     token = service.claim("q").json["fencing_token"]
@@ -132,7 +132,7 @@ def test_dead_tasks_with_one_cause_share_an_alert(tmp_path: Path, receiver: Rece
     """
     rules = '[[rules]]\nwhen = "dead"\nqueues = ["build*"]\ntell = ["desk"]\nafter = "1s"\n'
 
-    def kill(service: Running, queues: list[str], errors: dict[str, str]) -> None:
+    def kill(service: RunningService, queues: list[str], errors: dict[str, str]) -> None:
         """Dead-letter one task with each error, in a single batch."""
         submits = []
         for index, (task_id, error) in enumerate(errors.items()):

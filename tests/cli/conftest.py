@@ -6,7 +6,6 @@ import json
 import os
 import select
 import shutil
-import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -182,11 +181,3 @@ def outage(store: Tessera) -> Outage:
 def enqueue(store: Tessera) -> Callable[..., str]:
     """A function that adds a task to `q` and returns its id."""
     return lambda **spec: store.enqueue({"queue": "q", "kind": "k", "brief": {}, **spec})
-
-
-@pytest.fixture
-def unreachable_url() -> Iterator[str]:
-    """The URL of a reserved local port on which nothing listens."""
-    with socket.socket() as reserved:
-        reserved.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{reserved.getsockname()[1]}"

@@ -124,11 +124,3 @@ def reply(status: int, body: bytes = b"", *, kind: str = "application/json", **h
 @pytest.fixture
 def http_response() -> Callable[..., bytes]:
     return reply
-
-
-@pytest.fixture
-def unreachable_url() -> Iterator[str]:
-    """The URL of a reserved local port on which nothing listens."""
-    with socket.socket() as reserved:
-        reserved.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{reserved.getsockname()[1]}"

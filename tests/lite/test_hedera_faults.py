@@ -135,10 +135,10 @@ def test_an_unknown_topic(network: Network, log: HederaLog) -> None:
     assert done(log.read("0.0.9")) == []
 
 
-def test_unreachable_network_fails_the_append(world: World) -> None:
+def test_unreachable_network_fails_the_append(world: World, closed_port: int, unreachable_url: str) -> None:
     """An append to an unreachable network is never reported as successful."""
-    nodes = Nodes({"127.0.0.1:1": NODES[0]}, ACCOUNT, key="11" * 32)
-    log = HederaLog(nodes, Mirror("http://127.0.0.1:1"), world.runtime())
+    nodes = Nodes({f"127.0.0.1:{closed_port}": NODES[0]}, ACCOUNT, key="11" * 32)
+    log = HederaLog(nodes, Mirror(unreachable_url), world.runtime())
     with pytest.raises(Unavailable):
         done(log.append("0.0.5001", message()))
     with pytest.raises(Unavailable, match="mirror"):

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 
 @pytest.fixture(scope="module")
-def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
     """Run a service for the module, and check afterwards that its log has no tracebacks."""
     with serving(tmp_path_factory.mktemp("service")) as running:
         yield running
@@ -20,7 +20,7 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
 
 
 @pytest.fixture
-def own_service(tmp_path: Path) -> Iterator[Running]:
+def own_service(tmp_path: Path) -> Iterator[RunningService]:
     """Run a service for one test."""
     with serving(tmp_path) as running:
         yield running

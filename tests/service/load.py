@@ -11,7 +11,7 @@ from typing import Any
 
 import tessera
 from conformance.receipts import receipt as receipt_of
-from tests.service.running import HOST, Running
+from tests.service.running import HOST, RunningService
 
 QUEUE = "load"
 RETRYABLE = (429, 503)
@@ -20,7 +20,7 @@ RETRYABLE = (429, 503)
 class Load:
     """Client threads, each with one connection that it reopens when needed."""
 
-    def __init__(self, service: Running, clients: int, tasks: int = 2_000) -> None:
+    def __init__(self, service: RunningService, clients: int, tasks: int = 2_000) -> None:
         self._service = service
         self._end = threading.Event()
         self._lock = threading.Lock()

@@ -12,7 +12,7 @@ import tessera
 from tessera.core.runtime import real_runtime
 from tessera.surface import SURFACE, Row
 from tests.alerts.rules import poll_once
-from tests.service.running import Reply, Running
+from tests.service.running import Reply, RunningService
 
 ROWS = {name: row for name, row in SURFACE.items() if row.path is not None}
 _numbers = count(1)
@@ -22,7 +22,7 @@ _numbers = count(1)
 class OperationData:
     """A queue with helpers that create whatever state an operation needs."""
 
-    service: Running
+    service: RunningService
     queue: str = ""
     worker_key: str = ""
     ids: dict[str, str] = field(default_factory=dict)

@@ -47,7 +47,7 @@ class Reply:
 
 
 @dataclass
-class Running:
+class RunningService:
     """A running service."""
 
     port: int
@@ -186,7 +186,7 @@ class _UnclosableReader(io.BufferedReader):
 @contextmanager
 def serving(
     directory: Path, *options: str, port: int = 0, program: Sequence[str] = SERVE, **env: str
-) -> Iterator[Running]:
+) -> Iterator[RunningService]:
     """Serve the store in a directory, and kill the service if the test has not stopped it."""
     store, log = directory / "store.db", directory / "log"
     with tessera.open(str(store)) as opened:
@@ -205,7 +205,7 @@ def serving(
         assert process.stdout is not None
         line = process.stdout.readline()
         assert line.startswith("http"), log.read_text()
-        yield Running(int(line.rstrip().rpartition(":")[2]), store, log, process, admin)
+        yield RunningService(int(line.rstrip().rpartition(":")[2]), store, log, process, admin)
     finally:
         process.kill()
         process.wait()
@@ -213,7 +213,7 @@ def serving(
         process.stdout.close()
 
 
-class Aside(threading.Thread):
+class BackgroundCall(threading.Thread):
     """A function run in a background thread."""
 
     def __init__(self, function: Any, *args: Any, **kwargs: Any) -> None:

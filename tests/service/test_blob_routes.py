@@ -11,7 +11,7 @@ import pytest
 
 from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.service.request_parsing import Headers
-from tests.service.running import Aside, Running, read_reply
+from tests.service.running import BackgroundCall, RunningService, read_reply
 
 DATA = random.Random(5).randbytes(3 << 20)  # in three chunks
 SHA256 = hashlib.sha256(DATA).hexdigest()
@@ -20,7 +20,7 @@ PATHS = [f"/v1/blobs/{SHA256}", "/v1/buckets/traces/objects/data"]
 
 
 @pytest.fixture(scope="module", autouse=True)
-def stored(service: Running) -> None:
+def stored(service: RunningService) -> None:
     """Store the test bytes as a blob and as an object."""
     blob = service.post("/v1/blobs", DATA)
     assert (blob.status, blob.json) == (201, {"sha256": SHA256, "size": len(DATA)})
@@ -29,7 +29,7 @@ def stored(service: Running) -> None:
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_downloads_have_an_etag_and_security_headers(service: Running, path: str) -> None:
+def test_downloads_have_an_etag_and_security_headers(service: RunningService, path: str) -> None:
     """A download has the content, its hash as ETag, and headers that stop browsers running it. So does
     HEAD.
     """
@@ -55,7 +55,7 @@ def test_downloads_have_an_etag_and_security_headers(service: Running, path: str
     ("BYTES=1-2", 1, 2),
 ])  # fmt: skip
 def test_a_range_returns_partial_content(
-    service: Running, path: str, header: str, first: int, last: int
+    service: RunningService, path: str, header: str, first: int, last: int
 ) -> None:
     """A single range gives 206 with `Content-Range`."""
     reply = service.get(path, headers={"range": header})
@@ -68,7 +68,7 @@ def test_a_range_returns_partial_content(
 
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("header", ["bytes=1-2,4-5", "bytes=a-b", "bytes=2-1", "items=0-1", "bytes=", "0-1"])
-def test_a_malformed_range_is_ignored(service: Running, path: str, header: str) -> None:
+def test_a_malformed_range_is_ignored(service: RunningService, path: str, header: str) -> None:
     """A malformed range or several ranges return the full content."""
     reply = service.get(path, headers={"range": header})
 
@@ -77,7 +77,7 @@ def test_a_malformed_range_is_ignored(service: Running, path: str, header: str) 
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_a_range_beyond_the_end_gives_416(service: Running, path: str) -> None:
+def test_a_range_beyond_the_end_gives_416(service: RunningService, path: str) -> None:
     """A range that starts at or after the end gives 416 with the total size."""
     for header in (f"bytes={len(DATA)}-", "bytes=99999999999999999999-", "bytes=-0"):
         reply = service.get(path, headers={"range": header})
@@ -86,7 +86,7 @@ def test_a_range_beyond_the_end_gives_416(service: Running, path: str) -> None:
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_a_matching_if_none_match_gives_304(service: Running, path: str) -> None:
+def test_a_matching_if_none_match_gives_304(service: RunningService, path: str) -> None:
     """`If-None-Match` gives 304 for a strong, weak or wildcard match, and the content otherwise."""
     for tags in (ETAG, f'"x", {ETAG}', f"W/{ETAG}", "*"):
         reply = service.get(path, headers={"if-none-match": tags, "range": "bytes=0-1"})
@@ -94,14 +94,14 @@ def test_a_matching_if_none_match_gives_304(service: Running, path: str) -> None
     assert service.get(path, headers={"if-none-match": '"other"'}).status == 200
 
 
-def test_if_range_requires_a_matching_etag(service: Running) -> None:
+def test_if_range_requires_a_matching_etag(service: RunningService) -> None:
     """`If-Range` returns the range if the tag matches, and the full content otherwise."""
     header = {"range": "bytes=0-1"}
     assert service.get(PATHS[1], headers={**header, "if-range": ETAG}).status == 206
     assert service.get(PATHS[1], headers={**header, "if-range": '"older"'}).status == 200
 
 
-def test_versions_are_compared_and_kept(service: Running) -> None:
+def test_versions_are_compared_and_kept(service: RunningService) -> None:
     """A version conflict gives 409 with the current version. Every version can be read and listed."""
     path = "/v1/buckets/cases/objects/story"
     assert service.post(path, b"one").json["version"] == 1
@@ -120,7 +120,7 @@ def test_versions_are_compared_and_kept(service: Running) -> None:
     assert service.get(f"{path}?version=3").code == "not_found"
 
 
-def test_an_empty_blob_can_be_stored(service: Running) -> None:
+def test_an_empty_blob_can_be_stored(service: RunningService) -> None:
     """Empty content can be stored and read."""
     sha256 = service.post("/v1/blobs", b"").json["sha256"]
     reply = service.get(f"/v1/blobs/{sha256}")
@@ -128,19 +128,19 @@ def test_an_empty_blob_can_be_stored(service: Running) -> None:
     assert (reply.status, reply.body, reply.headers["content-length"]) == (200, b"", "0")
 
 
-def _head(service: Running, *lines: str) -> bytes:
+def _head(service: RunningService, *lines: str) -> bytes:
     head = ["POST /v1/blobs HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *lines, "", ""]
     return "\r\n".join(head).encode()
 
 
-def test_the_limit_is_exact(service: Running) -> None:
+def test_the_limit_is_exact(service: RunningService) -> None:
     """16 MiB can be stored. One byte more is rejected in constant memory, with a length or chunked."""
     assert service.post("/v1/blobs", bytes(BLOB_BYTES_MAX)).json["size"] == BLOB_BYTES_MAX
     before = service.memory_bytes()
     with service.raw(_head(service, f"content-length: {BLOB_BYTES_MAX + 1}")) as sock:
         assert read_reply(sock).code == "invalid_request"
     with service.raw(_head(service, "transfer-encoding: chunked")) as sock:
-        sending = Aside(_send, sock, (b"100000\r\n" + bytes(1 << 20) + b"\r\n") * 17 + b"0\r\n\r\n")
+        sending = BackgroundCall(_send, sock, (b"100000\r\n" + bytes(1 << 20) + b"\r\n") * 17 + b"0\r\n\r\n")
         assert read_reply(sock).code == "invalid_request"
         sending.result()
     compressed = service.post("/v1/blobs", b"x", headers={"content-encoding": "gzip"})
@@ -155,7 +155,7 @@ def _send(sock: object, body: bytes) -> None:
         return  # the server rejected the request mid-upload
 
 
-def test_an_interrupted_upload_stores_nothing(service: Running) -> None:
+def test_an_interrupted_upload_stores_nothing(service: RunningService) -> None:
     """An interrupted upload stores nothing readable."""
     torn = os.urandom(2 << 20)
     for size in (10, 1 << 20, len(torn) - 1):
@@ -165,7 +165,7 @@ def test_an_interrupted_upload_stores_nothing(service: Running) -> None:
         assert service.get(f"/v1/blobs/{hashlib.sha256(part).hexdigest()}").code == "not_found"
 
 
-def test_a_corrupt_blob_is_not_served(own_service: Running) -> None:
+def test_a_corrupt_blob_is_not_served(own_service: RunningService) -> None:
     """A corrupted blob gives a logged 503 before any bytes are sent. Uploading it again repairs it."""
     own_service.post("/v1/blobs", DATA)
     other = sqlite3.connect(own_service.store)
@@ -182,7 +182,7 @@ def test_a_corrupt_blob_is_not_served(own_service: Running) -> None:
     assert own_service.get(f"/v1/blobs/{SHA256}").body == DATA
 
 
-def test_slow_downloads_do_not_block_other_clients(service: Running) -> None:
+def test_slow_downloads_do_not_block_other_clients(service: RunningService) -> None:
     """Twenty stalled downloads affect neither heartbeats nor memory."""
     before = service.memory_bytes()
     request = f"GET /v1/blobs/{SHA256} HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {service.admin}\r\n\r\n"
@@ -196,7 +196,7 @@ def test_slow_downloads_do_not_block_other_clients(service: Running) -> None:
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_if_match_requires_a_strong_matching_etag(service: Running, path: str) -> None:
+def test_if_match_requires_a_strong_matching_etag(service: RunningService, path: str) -> None:
     """`If-Match` with a different or weak tag gives 412, so a resumed download cannot mix content."""
     for tags in (ETAG, f'"other", {ETAG}', "*"):
         assert service.get(path, headers={"if-match": tags, "range": "bytes=0-1"}).status == 206

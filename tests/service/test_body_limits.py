@@ -14,7 +14,7 @@ from tessera.core.limits import PARTS_PER_BODY_MAX
 from tessera.service import body_limits
 from tessera.service.body_limits import check_container_count
 from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX
-from tests.service.running import Running
+from tests.service.running import RunningService
 from tests.service.tools import ACCEPT
 
 TOO_MANY = "the body contains more than 200,000 lists and objects; split the request"
@@ -54,7 +54,7 @@ def test_a_fast_path_body_cannot_exceed_the_limit() -> None:
     assert FAST_PATH_BODY_BYTES_MAX <= PARTS_PER_BODY_MAX
 
 
-def test_the_limit_is_checked_before_parsing(service: Running) -> None:
+def test_the_limit_is_checked_before_parsing(service: RunningService) -> None:
     """The limit is checked before parsing, on operation routes and on /mcp."""
     for path, headers in (("/v1/tasks", {}), ("/v1/tasks/batch", {}), ("/mcp", ACCEPT)):
         for body in (b"[" * (PARTS_PER_BODY_MAX + 1), b'{"a": [' + b"[]," * 1_000_000):
@@ -62,7 +62,7 @@ def test_the_limit_is_checked_before_parsing(service: Running) -> None:
             assert (reply.status, reply.code, reply.json["detail"]) == (400, "invalid_request", TOO_MANY)
 
 
-def test_large_legitimate_bodies_are_accepted(service: Running) -> None:
+def test_large_legitimate_bodies_are_accepted(service: RunningService) -> None:
     """Large but legitimate bodies are stored."""
     service.queue("parts")
     for value in (

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 LISTED = "https://board.example"
 
 
 @pytest.fixture(scope="module")
-def cors_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def cors_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
     """Run a service with two allowed origins."""
     directory: Path = tmp_path_factory.mktemp("cors")
     with serving(directory, TESSERA_CORS_ORIGINS=f"{LISTED}, http://localhost:3000") as running:
@@ -24,7 +24,7 @@ def cors_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     "https://other.example", "null", f"{LISTED}.evil.example", f"{LISTED}:444", LISTED.upper(),
     "http://board.example", f"{LISTED}/", "*",
 ])  # fmt: skip
-def test_h15_unlisted_origins_get_no_cors_headers(cors_service: Running, origin: str) -> None:
+def test_h15_unlisted_origins_get_no_cors_headers(cors_service: RunningService, origin: str) -> None:
     """H15: an origin that does not match exactly gets `Vary` but no CORS headers."""
     reply = cors_service.get("/v1/queues", headers={"origin": origin})
 
@@ -33,7 +33,7 @@ def test_h15_unlisted_origins_get_no_cors_headers(cors_service: Running, origin:
 
 
 @pytest.mark.parametrize("path", ["/v1/queues", "/v1/nothing", "/healthz", "/v1/tasks/claim"])
-def test_h15_a_listed_origin_can_read_every_response(cors_service: Running, path: str) -> None:
+def test_h15_a_listed_origin_can_read_every_response(cors_service: RunningService, path: str) -> None:
     """H15: a listed origin can read results and errors, never through `*` or with credentials."""
     for key in (None, "admin"):
         reply = cors_service.get(path, key=key, headers={"origin": LISTED})
@@ -42,7 +42,7 @@ def test_h15_a_listed_origin_can_read_every_response(cors_service: Running, path
         assert reply.headers["vary"] == "Origin"
 
 
-def test_h15_preflight_of_a_submit(cors_service: Running, service: Running) -> None:
+def test_h15_preflight_of_a_submit(cors_service: RunningService, service: RunningService) -> None:
     """H15: a preflight needs no key, and allows the method and headers only for listed origins."""
     preflight = {
         "origin": LISTED,
@@ -61,7 +61,7 @@ def test_h15_preflight_of_a_submit(cors_service: Running, service: Running) -> N
     assert not [name for name in without.headers if name.startswith(("access-control", "vary"))]
 
 
-def test_h16_a_listed_origin_still_needs_a_key(cors_service: Running) -> None:
+def test_h16_a_listed_origin_still_needs_a_key(cors_service: RunningService) -> None:
     """H16: a listed origin without a key is still `unauthorized`."""
     reply = cors_service.post(
         "/v1/tasks/claim", {"queue": "q", "worker": "w"}, key=None, headers={"origin": LISTED}

@@ -7,10 +7,10 @@ import json
 import time
 from typing import Any
 
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 
-def test_a_thousand_waiting_claims_hold_no_thread(own_service: Running) -> None:
+def test_a_thousand_waiting_claims_hold_no_thread(own_service: RunningService) -> None:
     """1,000 waiting claims add no threads and do not starve heartbeats.
 
     A run of 200 heartbeats keeps a 2-second lease alive, with a median latency under 0.1 seconds.
@@ -27,7 +27,7 @@ def test_a_thousand_waiting_claims_hold_no_thread(own_service: Running) -> None:
     assert answered == 1_000
 
 
-async def _run_waiting_claims(own_service: Running) -> tuple[float, int, int]:
+async def _run_waiting_claims(own_service: RunningService) -> tuple[float, int, int]:
     def send(path: str, body: dict[str, Any]) -> bytes:
         data = json.dumps(body).encode()
         return (

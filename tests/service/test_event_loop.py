@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from tessera.service.lifecycle import ACCEPTS_PER_TURN, YOUNG_OBJECTS_MAX
-from tests.service.running import Running, read_reply, serving
+from tests.service.running import RunningService, read_reply, serving
 
 BUSY_AFTERWARDS = """
 import pathlib, sys, time
@@ -104,7 +104,7 @@ def test_simultaneous_connections_are_accepted_in_batches(tmp_path: Path) -> Non
     assert turns[-1] - turns[0] < len(crowd) // 4
 
 
-def test_garbage_after_a_request_does_not_affect_others(own_service: Running) -> None:
+def test_garbage_after_a_request_does_not_affect_others(own_service: RunningService) -> None:
     """Garbage sent while a response is pending does not affect other requests in the same commit.
 
     The sender's lease is released.

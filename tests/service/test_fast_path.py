@@ -31,12 +31,12 @@ from tessera.service.routes import Routes
 from tessera.service.waiting import LongPolling
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
-from tests.service.running import Reply, Running, read_reply
+from tests.service.running import Reply, RunningService, read_reply
 
 VARIES = re.compile(rb"\d{4}-\d\d-\d\dT[0-9:.]+Z|\b[a-z]{1,3}_[0-9a-f]{12,}\b")  # timestamps and ids
 
 
-def request(service: Running, path: str, body: bytes, *headers: str, chunked: bool = False) -> bytes:
+def request(service: RunningService, path: str, body: bytes, *headers: str, chunked: bool = False) -> bytes:
     """Encode a POST. A chunked one never takes the fast path."""
     head = [f"POST {path} HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *headers]
     if chunked:
@@ -47,7 +47,7 @@ def request(service: Running, path: str, body: bytes, *headers: str, chunked: bo
     return "\r\n".join(head).encode() + b"\r\n\r\n" + body
 
 
-def post(service: Running, path: str, body: bytes, *headers: str, chunked: bool = False) -> Reply:
+def post(service: RunningService, path: str, body: bytes, *headers: str, chunked: bool = False) -> Reply:
     """Send a POST and return the response."""
     with service.raw(request(service, path, body, *headers, chunked=chunked)) as sock:
         return read_reply(sock)
@@ -91,7 +91,7 @@ def assert_silent(sock: socket.socket, seconds: float) -> None:
     ("/v1/tasks/claim", b"{" + b" " * FAST_PATH_BODY_BYTES_MAX + b"}", ()),
 ])  # fmt: skip
 def test_both_paths_return_the_same_response(
-    service: Running, path: str, body: bytes, headers: tuple[str, ...]
+    service: RunningService, path: str, body: bytes, headers: tuple[str, ...]
 ) -> None:
     """Plain and chunked forms of a request get the same response, apart from ids and times."""
     for queue in ("express", "express-empty"):
@@ -137,7 +137,7 @@ def test_both_paths_return_the_same_response(
     ],
 )
 def test_a_cached_head_gives_the_same_response(
-    service: Running, path: str, requests: list[tuple[bytes, str]]
+    service: RunningService, path: str, requests: list[tuple[bytes, str]]
 ) -> None:
     """Requests that reuse a cached head get the same responses as on a new connection."""
     service.get("/v1/queues")  # caches the key
@@ -155,7 +155,7 @@ def test_a_cached_head_gives_the_same_response(
     assert first.status == 404
 
 
-def test_both_paths_reject_an_invalid_key(service: Running) -> None:
+def test_both_paths_reject_an_invalid_key(service: RunningService) -> None:
     """A missing or unknown key is rejected before the body is read."""
     for line in ("authorization: Bearer tessera_wrong", "x: y"):
         head = f"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\n{line}\r\ncontent-length: 5\r\n\r\n"
@@ -164,7 +164,7 @@ def test_both_paths_reject_an_invalid_key(service: Running) -> None:
 
 
 @pytest.mark.parametrize("cut", [1, 20, -40, -20, -1])
-def test_a_split_request_gets_the_same_response(service: Running, cut: int) -> None:
+def test_a_split_request_gets_the_same_response(service: RunningService, cut: int) -> None:
     """A request split at any byte gets the same response as a complete one."""
     service.queue("pieces")
     service.enqueue("pieces")
@@ -176,7 +176,7 @@ def test_a_split_request_gets_the_same_response(service: Running, cut: int) -> N
         assert read_reply(sock).status == 200
 
 
-def test_a_late_body_takes_the_regular_path(service: Running) -> None:
+def test_a_late_body_takes_the_regular_path(service: RunningService) -> None:
     """A body that arrives seconds after its head is still handled."""
     service.queue("late-body")
     service.enqueue("late-body")
@@ -187,7 +187,7 @@ def test_a_late_body_takes_the_regular_path(service: Running) -> None:
         assert read_reply(sock).status == 200
 
 
-def test_pipelined_responses_are_in_order(service: Running) -> None:
+def test_pipelined_responses_are_in_order(service: RunningService) -> None:
     """Pipelined requests for both paths are answered in order."""
     service.queue("row")
     for _ in range(4):
@@ -203,7 +203,7 @@ def test_pipelined_responses_are_in_order(service: Running) -> None:
     assert statuses == [200, 404, 200, 200, 200, 200, 200]
 
 
-def test_an_in_flight_request_completes_during_shutdown(own_service: Running) -> None:
+def test_an_in_flight_request_completes_during_shutdown(own_service: RunningService) -> None:
     """A request whose body arrives during shutdown is answered with `Connection: close`."""
     own_service.queue("stopping")
     task_id = own_service.enqueue("stopping")

@@ -11,13 +11,13 @@ from contextlib import suppress
 import pytest
 
 from tessera.core.limits import BODY_SECONDS_MAX, HEAD_SECONDS_MAX, JSON_BODY_BYTES_MAX
-from tests.service.running import Aside, Running, read_reply
+from tests.service.running import BackgroundCall, RunningService, read_reply
 
 MIB = 1 << 20
 MEMORY_MAX = 100 * MIB
 
 
-def head(service: Running, path: str = "/v1/tasks", *lines: str) -> bytes:
+def head(service: RunningService, path: str = "/v1/tasks", *lines: str) -> bytes:
     """Return the head of a POST with the admin key."""
     head_lines = [
         f"POST {path} HTTP/1.1",
@@ -61,12 +61,12 @@ BODIES = {
 
 
 @pytest.mark.parametrize("name", BODIES)
-def test_a_hostile_body_is_rejected_within_a_second(service: Running, name: str) -> None:
+def test_a_hostile_body_is_rejected_within_a_second(service: RunningService, name: str) -> None:
     """Each bad body gets a 4xx problem within a second, stores nothing and leaks no memory."""
     service.queue("hostile")
     before = service.memory_bytes()
     with service.raw(head(service, "/v1/tasks", f"content-length: {len(BODIES[name])}")) as sock:
-        sending = Aside(_send, sock, BODIES[name])
+        sending = BackgroundCall(_send, sock, BODIES[name])
         reply = read_reply(sock)
         sending.result()
 
@@ -76,7 +76,7 @@ def test_a_hostile_body_is_rejected_within_a_second(service: Running, name: str)
     assert service.memory_bytes() - before < MEMORY_MAX
 
 
-def test_a_byte_order_mark_is_ignored(service: Running) -> None:
+def test_a_byte_order_mark_is_ignored(service: RunningService) -> None:
     """A byte order mark is ignored, as the JSON standard allows, because Windows programs write one."""
     queue = service.queue("marked")
     body = b"\xef\xbb\xbf" + task(b"{}").replace(b"hostile", queue.encode())
@@ -92,7 +92,7 @@ def _send(sock: socket.socket, body: bytes) -> None:
         return  # the server rejected the request mid-upload
 
 
-def test_expensive_bodies_are_handled_quickly(service: Running) -> None:
+def test_expensive_bodies_are_handled_quickly(service: RunningService) -> None:
     """The most expensive bodies take less than a second each."""
     service.queue("hostile")
     for name, body in BODIES.items():
@@ -101,7 +101,7 @@ def test_expensive_bodies_are_handled_quickly(service: Running) -> None:
         assert time.monotonic() - start < 1, name
 
 
-def test_h12_a_compressed_body_is_rejected_unread(service: Running) -> None:
+def test_h12_a_compressed_body_is_rejected_unread(service: RunningService) -> None:
     """H12: a compressed body gives 415 without being read. A missing key gives 401 first."""
     bomb = gzip.compress(b"\x00" * (32 * MIB))
     for coding in ("gzip", "deflate", "br", "zstd", "gzip, gzip", "x-unknown"):
@@ -115,7 +115,7 @@ def test_h12_a_compressed_body_is_rejected_unread(service: Running) -> None:
     assert service.post("/v1/tasks", bomb, key=None, headers={"content-encoding": "gzip"}).status == 401
 
 
-def test_the_content_type_must_be_json(service: Running) -> None:
+def test_the_content_type_must_be_json(service: RunningService) -> None:
     """Only JSON in UTF-8, or no content type at all, is accepted."""
     service.queue("types")
     body = b'{"queue": "types", "kind": "k", "brief": {}}'
@@ -133,7 +133,7 @@ def test_the_content_type_must_be_json(service: Running) -> None:
 
 
 @pytest.mark.parametrize("value", ["", " ", "a" * 256, "a" * 10_000, "a b", "é", "a\tb"])
-def test_an_idempotency_key_is_visible_ascii(service: Running, value: str) -> None:
+def test_an_idempotency_key_is_visible_ascii(service: RunningService, value: str) -> None:
     """An empty, oversized or non-printable idempotency key gives 400 and stores nothing."""
     service.queue("keys")
     task_id = service.enqueue("keys")
@@ -149,7 +149,7 @@ def test_an_idempotency_key_is_visible_ascii(service: Running, value: str) -> No
         assert read_reply(sock).status == 200  # HTTP strips the surrounding whitespace
 
 
-def _submit(service: Running, lines: bytes, body: bytes) -> bytes:
+def _submit(service: RunningService, lines: bytes, body: bytes) -> bytes:
     start = head(service, "/v1/tasks/submit", f"content-length: {len(body)}")[:-2]
     return start + lines + b"\r\n" + body
 
@@ -159,17 +159,17 @@ def _submit(service: Running, lines: bytes, body: bytes) -> bytes:
     ["content-length: 99999999999999999999"], ["transfer-encoding: chunked", "content-length: 5"],
     ["transfer-encoding: gzip"],
 ])  # fmt: skip
-def test_h13_an_invalid_content_length_is_rejected(service: Running, lines: list[str]) -> None:
+def test_h13_an_invalid_content_length_is_rejected(service: RunningService, lines: list[str]) -> None:
     """H13: a `Content-Length` that is invalid, repeated or conflicts with the encoding gives 400."""
     with service.raw(head(service, "/v1/tasks", *lines) + b"{}   ") as sock:
         assert read_reply(sock).code == "invalid_request"
 
 
-def test_h13_a_chunked_body_ends_at_the_limit(service: Running) -> None:
+def test_h13_a_chunked_body_ends_at_the_limit(service: RunningService) -> None:
     """H13: an endless chunked body is read only up to the limit and gives 400."""
     before = service.memory_bytes()
     with service.raw(head(service, "/v1/tasks", "transfer-encoding: chunked")) as sock:
-        sending = Aside(_send, sock, (b"10000\r\n" + b"x" * 65_536 + b"\r\n") * 1_024)
+        sending = BackgroundCall(_send, sock, (b"10000\r\n" + b"x" * 65_536 + b"\r\n") * 1_024)
         reply = read_reply(sock)
         assert reply.code == "invalid_request"
         assert "limit" in reply.json["detail"]
@@ -178,7 +178,7 @@ def test_h13_a_chunked_body_ends_at_the_limit(service: Running) -> None:
     assert service.memory_bytes() - before < MEMORY_MAX
 
 
-def test_h01_a_truncated_body_has_no_effect(service: Running) -> None:
+def test_h01_a_truncated_body_has_no_effect(service: RunningService) -> None:
     """H01: two hundred truncated bodies have no effect, leak no connections and disturb no other client."""
     service.queue("torn")
     for _ in range(200):
@@ -191,7 +191,7 @@ def test_h01_a_truncated_body_has_no_effect(service: Running) -> None:
     assert len(_connections(service)) < 20
 
 
-def _connections(service: Running) -> list[str]:
+def _connections(service: RunningService) -> list[str]:
     directory = f"/proc/{service.process.pid}/fd"
     files = []
     for fd in os.listdir(directory):
@@ -200,7 +200,7 @@ def _connections(service: Running) -> list[str]:
     return [file for file in files if file.startswith("socket:")]
 
 
-def test_h14_slow_clients_are_dropped_without_affecting_others(service: Running) -> None:
+def test_h14_slow_clients_are_dropped_without_affecting_others(service: RunningService) -> None:
     """H14: slow or silent connections get 400 or are closed in bounded time, and heartbeats stay fast."""
     service.queue("slow", heartbeat_seconds=1, miss_limit=2)
     task_id = service.enqueue("slow")
@@ -228,9 +228,9 @@ def test_h14_slow_clients_are_dropped_without_affecting_others(service: Running)
             assert sock.recv(1) == b""
 
 
-def test_endless_headers_are_rejected(service: Running) -> None:
+def test_endless_headers_are_rejected(service: RunningService) -> None:
     """Headers over 64 KiB are rejected, close the connection and are not buffered."""
     with service.raw(b"GET /v1/queues HTTP/1.1\r\n") as sock:
-        sending = Aside(_send, sock, b"x: " + b"y" * (8 * MIB))
+        sending = BackgroundCall(_send, sock, b"x: " + b"y" * (8 * MIB))
         assert read_reply(sock).code == "invalid_request"
         sending.result()

@@ -11,7 +11,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import WRONG_KEYS_BURST, WRONG_KEYS_SECONDS
-from tests.service.running import Aside, Running, read_reply, serving
+from tests.service.running import BackgroundCall, RunningService, read_reply, serving
 
 
 def invalid_key(number: int) -> str:
@@ -19,7 +19,7 @@ def invalid_key(number: int) -> str:
     return f"tessera_{number:04d}{'x' * 39}"
 
 
-def test_invalid_keys_are_throttled_by_address(own_service: Running) -> None:
+def test_invalid_keys_are_throttled_by_address(own_service: RunningService) -> None:
     """Many invalid keys from one address give 429, while valid keys from that address still work."""
     codes = [
         own_service.get("/v1/queues", key=invalid_key(number)).code for number in range(WRONG_KEYS_BURST + 5)
@@ -50,7 +50,7 @@ def test_invalid_keys_are_throttled_by_prefix(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("value", ["", "Bearer", "Bearer ", "Basic {}", "{}", "Token {}"])
-def test_only_the_bearer_scheme_is_accepted(service: Running, value: str) -> None:
+def test_only_the_bearer_scheme_is_accepted(service: RunningService, value: str) -> None:
     """Only the Bearer scheme is accepted."""
     given = {"authorization": value.format(service.admin)}
 
@@ -61,7 +61,7 @@ def test_only_the_bearer_scheme_is_accepted(service: Running, value: str) -> Non
     )
 
 
-def test_a_key_in_the_query_is_rejected(service: Running) -> None:
+def test_a_key_in_the_query_is_rejected(service: RunningService) -> None:
     """A key in the query gives 401 under any parameter name, even with a valid header."""
     for query in (
         f"key={service.admin}",
@@ -72,7 +72,7 @@ def test_a_key_in_the_query_is_rejected(service: Running) -> None:
         assert service.get(f"/v1/tasks?{query}").code == "unauthorized"
 
 
-def test_a_request_cannot_contain_its_own_key(service: Running) -> None:
+def test_a_request_cannot_contain_its_own_key(service: RunningService) -> None:
     """A request that contains its own key in the body or idempotency key is rejected."""
     service.queue("own-key")
     task_id = service.enqueue("own-key")
@@ -86,7 +86,7 @@ def test_a_request_cannot_contain_its_own_key(service: Running) -> None:
     assert service.post("/v1/tasks/claim", {"queue": "own-key", "worker": service.admin}).status == 400
 
 
-def test_key_changes_by_another_process_apply_immediately(service: Running) -> None:
+def test_key_changes_by_another_process_apply_immediately(service: RunningService) -> None:
     """Keys issued or revoked with the CLI take effect immediately in a running service."""
     with tessera.open(str(service.store)) as store:
         issued = store.issue_key(name="beside")
@@ -95,7 +95,7 @@ def test_key_changes_by_another_process_apply_immediately(service: Running) -> N
         assert service.get("/v1/queues", key=issued.key).code == "unauthorized"
 
 
-def test_an_expired_key_is_rejected(service: Running) -> None:
+def test_an_expired_key_is_rejected(service: RunningService) -> None:
     """A cached key is rejected as soon as it expires."""
     key = service.key(name="brief life")
     assert service.get("/v1/queues", key=key).status == 200
@@ -107,11 +107,11 @@ def test_an_expired_key_is_rejected(service: Running) -> None:
     assert service.get("/v1/queues", key=key).code == "unauthorized"
 
 
-def test_revoking_a_key_fails_its_waiting_claim(service: Running) -> None:
+def test_revoking_a_key_fails_its_waiting_claim(service: RunningService) -> None:
     """Revoking a key fails its waiting claim with `unauthorized`."""
     service.queue("revoked")
     issued = service.post("/v1/admin/keys", {"queues": ["revoked"]}).json
-    waiting = Aside(
+    waiting = BackgroundCall(
         service.post,
         "/v1/tasks/claim",
         {"queue": "revoked", "worker": "w", "wait_seconds": 30},
@@ -192,7 +192,7 @@ def test_h11_no_key_is_ever_shown(tmp_path: Path, form: str) -> None:
     assert not re.search(rb"tessera_(?!other|none)[A-Za-z0-9_-]{20,}", shown)
 
 
-def test_two_authorization_headers_are_rejected(service: Running) -> None:
+def test_two_authorization_headers_are_rejected(service: RunningService) -> None:
     """Two `Authorization` headers give 401 with an explanation, even if they are equal."""
     mine, body = f"authorization: Bearer {service.admin}\r\n", b'{"queue": "q", "worker": "w"}'
     for other in (mine, "authorization: Bearer x\r\n", "Authorization: Basic eDp5\r\n"):

@@ -13,7 +13,7 @@ import pytest
 
 import tessera
 from tests.service.load import Load
-from tests.service.running import SERVE, Aside, Running, read_reply, serving
+from tests.service.running import SERVE, BackgroundCall, RunningService, read_reply, serving
 
 KILLS = 10 if os.environ.get("TESSERA_LONG") == "1" else 3
 
@@ -73,11 +73,14 @@ def test_an_invalid_setting_lists_the_valid_values(tmp_path: Path) -> None:
 def test_a_non_loopback_address_needs_protection(tmp_path: Path) -> None:
     """A non-loopback address requires TLS, an edge secret or --insecure."""
     assert "--insecure" in startup_error(tmp_path, "--host", "0.0.0.0")
-    with serving(tmp_path, "--host", "0.0.0.0", "--insecure") as running:
-        assert running.get("/healthz").status == 200
+    # A port conflict is the next check, and stops the service before it listens on a public address.
+    allowed = startup_error(
+        tmp_path, "--host", "0.0.0.0", "--insecure", "--port", "9464", TESSERA_METRICS_PORT="9464"
+    )
+    assert "TESSERA_METRICS_PORT" in allowed
 
 
-def test_a_port_in_use_is_reported(tmp_path: Path, service: Running) -> None:
+def test_a_port_in_use_is_reported(tmp_path: Path, service: RunningService) -> None:
     """A port in use gives a one-line error and creates no store."""
     assert "cannot listen on" in startup_error(tmp_path, "--port", str(service.port))
     taken = startup_error(tmp_path, "--port", "0", TESSERA_METRICS_PORT=str(service.port))
@@ -90,20 +93,20 @@ def test_the_metrics_port_must_differ_from_the_service_port(tmp_path: Path) -> N
     assert "TESSERA_METRICS_PORT" in startup_error(tmp_path, "--port", "9464", TESSERA_METRICS_PORT="9464")
 
 
-def test_sigterm_shuts_down_gracefully(own_service: Running) -> None:
+def test_sigterm_shuts_down_gracefully(own_service: RunningService) -> None:
     """On SIGTERM, claims get a retryable 503, other requests get one last response, and the exit code is
     0.
     """
     own_service.queue("q")
     own_service.enqueue("q", kind="other")
-    waiting = Aside(own_service.claim, "q", kinds=["k"], wait_seconds=30)
+    waiting = BackgroundCall(own_service.claim, "q", kinds=["k"], wait_seconds=30)
     time.sleep(0.3)
     query = (
         f"GET /v1/counts HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {own_service.admin}\r\n\r\n".encode()
     )
     kept = own_service.raw(query)
     assert read_reply(kept).status == 200
-    ended = Aside(own_service.stop)
+    ended = BackgroundCall(own_service.stop)
     error = waiting.result(5)
     kept.sendall(query)
     last = read_reply(kept)
@@ -117,7 +120,7 @@ def test_sigterm_shuts_down_gracefully(own_service: Running) -> None:
         assert store.counts(recount=True).agree
 
 
-def test_sigterm_under_load_drops_no_request(own_service: Running) -> None:
+def test_sigterm_under_load_drops_no_request(own_service: RunningService) -> None:
     """On SIGTERM under load, each request succeeds, fails retryably or is never read. Results are stored
     once.
     """
@@ -214,7 +217,7 @@ def test_the_json_log_format(tmp_path: Path) -> None:
     assert all(line["at"].endswith("Z") for line in lines)
 
 
-def test_pipelined_responses_are_in_order(service: Running) -> None:
+def test_pipelined_responses_are_in_order(service: RunningService) -> None:
     """Pipelined requests are answered in order."""
     key = f"authorization: Bearer {service.admin}"
     pair = f"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\nGET /v1/queues HTTP/1.1\r\nhost: h\r\n{key}\r\n\r\n"

@@ -7,13 +7,13 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.service.operation_data import ROWS, OperationData, path_and_fields
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 
 @pytest.mark.parametrize(
     "name", [name for name, row in ROWS.items() if row.reads and "after" in row.ask.__struct_fields__]
 )
-def test_an_empty_after_is_the_same_as_omitting_it(service: Running, name: str) -> None:
+def test_an_empty_after_is_the_same_as_omitting_it(service: RunningService, name: str) -> None:
     """An empty `after` is the same as omitting it."""
     row = ROWS[name]
     path, fields = path_and_fields(OperationData(service), row)

@@ -14,14 +14,14 @@ from tessera.testing import World
 from tests.lite.workspace_helpers import SECRETS, Steps, next_of, put, set_up_workspace
 from tests.service import tools
 from tests.service.pages.ui_client import UiClient
-from tests.service.running import Reply, Running, serving
+from tests.service.running import Reply, RunningService, serving
 
 CLAIM = {"agent_id": "agt_ann", "idempotency_key": "once"}
 WORKSPACES = (("ws_a", "drafts"), ("ws_b", "letters"))
 
 
 @pytest.fixture(scope="module")
-def keys(service: Running) -> dict[str, str]:
+def keys(service: RunningService) -> dict[str, str]:
     """Create two workspaces with three tasks each and an ordinary queue, and return their keys."""
     service.queue("plain")
     service.enqueue("plain")
@@ -44,7 +44,7 @@ def normalized(reply: Reply, *names: str) -> tuple[int, dict[str, str], bytes]:
     return reply.status, headers, body
 
 
-def test_claim_next_has_exactly_the_specified_fields(service: Running, keys: dict[str, str]) -> None:
+def test_claim_next_has_exactly_the_specified_fields(service: RunningService, keys: dict[str, str]) -> None:
     """The requests and responses of claim-next and the direct claim have exactly the specified fields."""
     reply = service.post("/v1/queues/drafts/claim-next", {**CLAIM, "lease_seconds": 60}, key=keys["ws_a"])
     won = reply.json
@@ -80,7 +80,7 @@ def test_claim_next_has_exactly_the_specified_fields(service: Running, keys: dic
     assert lacking == {**refused, "reason": "unauthorized_scope"}
 
 
-def test_the_client_decodes_every_response(service: Running, keys: dict[str, str]) -> None:
+def test_the_client_decodes_every_response(service: RunningService, keys: dict[str, str]) -> None:
     """The library returns the same models over HTTP as on a local store."""
     with Client(f"http://127.0.0.1:{service.port}", keys["ws_b"]) as store:
         won = store.claim_next("letters", "agt_ann", "c1")
@@ -114,7 +114,7 @@ PATHS: list[tuple[str, str, Any]] = [
 
 @pytest.mark.parametrize(("method", "path", "body"), PATHS)
 def test_http_hides_other_workspaces(
-    service: Running, keys: dict[str, str], method: str, path: str, body: dict[str, Any] | None
+    service: RunningService, keys: dict[str, str], method: str, path: str, body: dict[str, Any] | None
 ) -> None:
     """Another workspace's data gets exactly the same response as data that does not exist."""
     for side in ("plain", "ws_b"):
@@ -127,7 +127,7 @@ def test_http_hides_other_workspaces(
         assert responses[0] == responses[1]
 
 
-def test_keyless_routes_hide_workspaces(service: Running, keys: dict[str, str]) -> None:
+def test_keyless_routes_hide_workspaces(service: RunningService, keys: dict[str, str]) -> None:
     """Health and the board, which need no key, hide workspaces. The admin page shows them."""
     assert list(service.get("/v1/health", key=None).json["queues"]) == ["plain"]
     with_key = service.get("/v1/counts", key=keys["admin"]).json["queues"]
@@ -141,7 +141,7 @@ def test_keyless_routes_hide_workspaces(service: Running, keys: dict[str, str]) 
     assert "letters" not in board
 
 
-def test_mcp_hides_other_workspaces(service: Running, keys: dict[str, str]) -> None:
+def test_mcp_hides_other_workspaces(service: RunningService, keys: dict[str, str]) -> None:
     """Over MCP, an ordinary key sees no workspace, and an agent's key sees only its own."""
     listed = tools.good(tools.call(service, "queues", key=keys["plain"]))["queues"]
     assert [queue["name"] for queue in listed] == ["plain"]
@@ -157,13 +157,15 @@ def test_mcp_hides_other_workspaces(service: Running, keys: dict[str, str]) -> N
 
 
 @pytest.mark.parametrize("path", ["/v1/events", "/v1/events?follow=true", "/metrics"])
-def test_events_and_metrics_require_an_admin_key(service: Running, keys: dict[str, str], path: str) -> None:
+def test_events_and_metrics_require_an_admin_key(
+    service: RunningService, keys: dict[str, str], path: str
+) -> None:
     """The event log and metrics are denied to ordinary keys and workspace keys."""
     for side in ("plain", "ws_a", "ws_b"):
         assert service.get(path, key=keys[side]).code == "scope_denied"
 
 
-def test_the_web_ui_hides_other_workspaces(service: Running, keys: dict[str, str]) -> None:
+def test_the_web_ui_hides_other_workspaces(service: RunningService, keys: dict[str, str]) -> None:
     """A signed-in user sees only parked tasks from their own workspace."""
     lease = service.post(
         "/v1/queues/letters/claim-next", {"agent_id": "agt_ann", "idempotency_key": "park"}, key=keys["ws_b"]
@@ -181,7 +183,7 @@ def test_the_web_ui_hides_other_workspaces(service: Running, keys: dict[str, str
         assert (responses[0].text.replace(lease["task_id"], "none-1") == responses[1].text) is not is_visible
 
 
-def test_recall_hides_workspaces(service: Running, keys: dict[str, str]) -> None:
+def test_recall_hides_workspaces(service: RunningService, keys: dict[str, str]) -> None:
     """An agent's key cannot use recall, and an ordinary key cannot recall a workspace's dead task."""
     with tessera.open(str(service.store)) as store:
         store.define_queue("letters", max_attempts=1)
@@ -212,7 +214,7 @@ def test_a_service_completes_an_abandoned_claim(tmp_path: Any) -> None:
         assert reply.json["tasks"][0]["worker"] == "agt_ann"
 
 
-def test_logs_contain_no_secrets(service: Running, keys: dict[str, str]) -> None:
+def test_logs_contain_no_secrets(service: RunningService, keys: dict[str, str]) -> None:
     """Neither keys nor task content appear in the service log or in error responses."""
     log = service.log.read_text()
     for secret in (*keys.values(), *SECRETS):

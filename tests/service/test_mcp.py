@@ -12,11 +12,11 @@ from mcp import Client
 from mcp.shared.exceptions import MCPDeprecationWarning, MCPError
 
 import tessera
-from tests.service.running import Aside, Running, serving
+from tests.service.running import BackgroundCall, RunningService, serving
 from tests.service.tools import (
+    DEFAULT_TOOLS,
     HANDSHAKE,
     MODES,
-    SEVEN,
     STATELESS,
     call,
     good,
@@ -33,13 +33,15 @@ TOKEN_BYTES = 4
 
 @pytest.mark.parametrize("headers", [{}, {"mcp-session-id": "any"}])
 @pytest.mark.parametrize("mode", [*MODES, "auto"])
-def test_h04_a_client_lists_claims_and_submits(service: Running, mode: str, headers: dict[str, str]) -> None:
+def test_h04_a_client_lists_claims_and_submits(
+    service: RunningService, mode: str, headers: dict[str, str]
+) -> None:
     """H04: in every revision, with or without a session id, a client can list and use seven tools."""
     queue = service.queue(f"all-{len(mode)}-{len(headers)}")
     task_id = service.enqueue(queue, brief={"do": "it"})
 
     async def act(client: Client) -> None:
-        assert [tool.name for tool in (await client.list_tools()).tools] == SEVEN
+        assert [tool.name for tool in (await client.list_tools()).tools] == DEFAULT_TOOLS
         if mode == HANDSHAKE:
             with pytest.warns(MCPDeprecationWarning):
                 await client.send_ping()
@@ -59,7 +61,7 @@ def test_h04_a_client_lists_claims_and_submits(service: Running, mode: str, head
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_work_is_split_parked_and_resumed(service: Running, mode: str) -> None:
+def test_work_is_split_parked_and_resumed(service: RunningService, mode: str) -> None:
     """The results of a split and the answer to a park arrive on the task's next lease."""
     lease = hold(service, f"parts-{mode}")
 
@@ -83,7 +85,7 @@ def test_work_is_split_parked_and_resumed(service: Running, mode: str) -> None:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_h06_an_empty_claim_is_not_an_error(service: Running, mode: str) -> None:
+def test_h06_an_empty_claim_is_not_an_error(service: RunningService, mode: str) -> None:
     """H06: an empty claim returns a null lease and a retry delay, not an error."""
     service.queue("nothing")
     assert good(call(service, "claim", mode=mode, queue="nothing", worker="w")) == {
@@ -93,11 +95,13 @@ def test_h06_an_empty_claim_is_not_an_error(service: Running, mode: str) -> None
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_a_waiting_claim_returns_when_a_task_arrives(service: Running, mode: str) -> None:
+def test_a_waiting_claim_returns_when_a_task_arrives(service: RunningService, mode: str) -> None:
     """A claim with `wait_seconds` returns as soon as a task arrives."""
     queue = service.queue(f"idle-{mode}")
     start = time.monotonic()
-    background_call = Aside(call, service, "claim", mode=mode, queue=queue, worker="w", wait_seconds=25)
+    background_call = BackgroundCall(
+        call, service, "claim", mode=mode, queue=queue, worker="w", wait_seconds=25
+    )
     time.sleep(0.2)
     task_id = service.enqueue(queue)
     assert good(background_call.result())["lease"]["task_id"] == task_id
@@ -105,7 +109,7 @@ def test_a_waiting_claim_returns_when_a_task_arrives(service: Running, mode: str
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_a_retried_claim_returns_the_same_lease(service: Running, mode: str) -> None:
+def test_a_retried_claim_returns_the_same_lease(service: RunningService, mode: str) -> None:
     """The same idempotency key returns the same lease and counts one attempt."""
     queue = service.queue(f"lost-{mode}")
     service.enqueue(queue)
@@ -115,7 +119,7 @@ def test_a_retried_claim_returns_the_same_lease(service: Running, mode: str) -> 
     assert again["attempts"] == 1
 
 
-def test_h02_a_cancelled_submit_can_be_retried(service: Running) -> None:
+def test_h02_a_cancelled_submit_can_be_retried(service: RunningService) -> None:
     """H02: a submit cancelled while the store is locked is stored at most once, and its retry succeeds."""
     lease = hold(service, "locked")
     ended = of(lease, output=1, idempotency_key="mine")
@@ -139,7 +143,7 @@ def test_h02_a_cancelled_submit_can_be_retried(service: Running) -> None:
         assert len(store.results(lease["task_id"])) == 1
 
 
-def test_a_disconnected_waiter_claims_nothing(service: Running) -> None:
+def test_a_disconnected_waiter_claims_nothing(service: RunningService) -> None:
     """A task that arrives after a waiting client disconnects stays ready."""
     queue = service.queue("gone")
 
@@ -155,7 +159,7 @@ def test_a_disconnected_waiter_claims_nothing(service: Running) -> None:
 
 
 @pytest.mark.parametrize("path", ["/mcp", "/mcp/short"])
-def test_a_cancelled_claim_leases_nothing(service: Running, path: str) -> None:
+def test_a_cancelled_claim_leases_nothing(service: RunningService, path: str) -> None:
     """A cancelled waiting claim returns no lease, even if its request stays open. Other keys cannot cancel
     it.
     """
@@ -170,7 +174,7 @@ def test_a_cancelled_claim_leases_nothing(service: Running, path: str) -> None:
     }
     cancel = {"jsonrpc": "2.0", "method": "notifications/cancelled", "params": {"requestId": 77}}
     start = time.monotonic()
-    background_call = Aside(service.post, path, claim, key=key)
+    background_call = BackgroundCall(service.post, path, claim, key=key)
     time.sleep(0.5)  # let the claim start waiting
     assert service.post(path, cancel, key=service.key()).status == 202
     time.sleep(0.2)
@@ -183,7 +187,7 @@ def test_a_cancelled_claim_leases_nothing(service: Running, path: str) -> None:
     assert service.get("/v1/counts").json["queues"][queue]["ready"] == 1
 
 
-def test_eight_clients_share_two_hundred_tasks(service: Running) -> None:
+def test_eight_clients_share_two_hundred_tasks(service: RunningService) -> None:
     """Eight racing clients on both protocol generations finish each of 200 tasks exactly once."""
     queue = service.queue("race")
     service.post("/v1/tasks/batch", {"tasks": [{"queue": queue, "kind": "k", "brief": {}}] * 200})
@@ -206,7 +210,7 @@ def test_eight_clients_share_two_hundred_tasks(service: Running) -> None:
     assert service.get("/v1/counts?recount=true").json["agree"]
 
 
-def test_each_request_uses_its_own_keys_permissions(service: Running) -> None:
+def test_each_request_uses_its_own_keys_permissions(service: RunningService) -> None:
     """Two concurrent keys can each claim only from their own queue."""
     names = [service.queue("mine-a"), service.queue("mine-b")]
     keys = [service.key(queues=[name]) for name in names]
@@ -229,7 +233,7 @@ def test_each_request_uses_its_own_keys_permissions(service: Running) -> None:
     asyncio.run(both())
 
 
-def test_the_tool_list_fits_its_token_budget(service: Running) -> None:
+def test_the_tool_list_fits_its_token_budget(service: RunningService) -> None:
     """The seven tools take under 2,000 tokens, or under 4,000 with their output schemas."""
     tools = post(service, "tools/list").json["result"]["tools"]
     whole = len(json.dumps(tools, separators=(",", ":")))
@@ -239,7 +243,7 @@ def test_the_tool_list_fits_its_token_budget(service: Running) -> None:
     assert all(tool["description"] and tool["title"] for tool in tools)
 
 
-def test_a_claim_and_submit_fit_their_token_budget(service: Running) -> None:
+def test_a_claim_and_submit_fit_their_token_budget(service: RunningService) -> None:
     """One claim and one submit take under 600 tokens, excluding brief and output."""
     lease = hold(service, "small")
     claimed = call(service, "claim", queue="small", worker="w")
@@ -249,7 +253,7 @@ def test_a_claim_and_submit_fit_their_token_budget(service: Running) -> None:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_a_deeply_nested_brief_is_returned_as_text(service: Running, mode: str) -> None:
+def test_a_deeply_nested_brief_is_returned_as_text(service: RunningService, mode: str) -> None:
     """A brief nested 450 levels deep is returned in full, and the lease is not lost."""
     deep = json.loads('{"a":' * 450 + "1" + "}" * 450)
     service.enqueue(service.queue(f"deep-{mode}"), brief=deep)
@@ -268,7 +272,7 @@ def test_the_full_tool_set_can_manage_tasks(tmp_path: Any) -> None:
                 return good(await client.call_tool(tool, given))
 
             names = [tool.name for tool in (await client.list_tools()).tools]
-            assert set(SEVEN) < set(names)
+            assert set(DEFAULT_TOOLS) < set(names)
             made = [
                 (await run("enqueue", queue="wide", kind="k", brief={"n": n}))["task_id"] for n in (1, 2, 3)
             ]

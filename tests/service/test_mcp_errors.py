@@ -15,7 +15,7 @@ from mcp.shared.exceptions import MCPError
 
 import tessera
 from tessera.core.limits import OUTPUT_BYTES_MAX
-from tests.service.running import HOST, Aside, Running, serving
+from tests.service.running import HOST, BackgroundCall, RunningService, serving
 from tests.service.test_waiting import eventually
 from tests.service.tools import ACCEPT, MODES, call, good, hold, of, post, refused, talk
 
@@ -24,7 +24,7 @@ NO_LEASE = {"task_id": "t_none", "fencing_token": 1}
 
 
 @pytest.fixture(scope="module")
-def cors_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def cors_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
     """Run a service with one allowed origin and one allowed host name."""
     listed = {"TESSERA_CORS_ORIGINS": "https://listed.example", "TESSERA_MCP_HOSTS": "named.example"}
     with serving(tmp_path_factory.mktemp("listing"), **listed) as running:
@@ -46,14 +46,14 @@ def cors_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     ],
 )  # fmt: skip
 def test_h06_invalid_arguments_are_rejected(
-    service: Running, mode: str, tool: str, given: dict[str, Any]
+    service: RunningService, mode: str, tool: str, given: dict[str, Any]
 ) -> None:
     """H06: unknown, missing, invalid and oversized arguments give `invalid_request` in every tool."""
     problem = refused(call(service, tool, mode=mode, **given))
     assert (problem["code"], problem["status"], problem["definite"]) == ("invalid_request", 400, True)
 
 
-def test_errors_do_not_echo_arguments(service: Running) -> None:
+def test_errors_do_not_echo_arguments(service: RunningService) -> None:
     """Neither tool errors nor protocol errors echo a submitted value."""
     marker = "sesame-9f3"
     replies = [
@@ -73,13 +73,13 @@ def test_errors_do_not_echo_arguments(service: Running) -> None:
 
 
 @pytest.mark.parametrize("tool", ["heartbeat", "submit", "split", "park", "resume"])
-def test_an_unknown_task_is_not_found(service: Running, tool: str) -> None:
+def test_an_unknown_task_is_not_found(service: RunningService, tool: str) -> None:
     """Every task tool gives `not_found` for a missing task."""
     assert refused(call(service, tool, **_lease_arguments(tool, NO_LEASE)))["code"] == "not_found"
 
 
 @pytest.mark.parametrize("tool", ["heartbeat", "submit", "split", "park"])
-def test_an_old_lease_is_stale(service: Running, tool: str) -> None:
+def test_an_old_lease_is_stale(service: RunningService, tool: str) -> None:
     """An old fencing token gives `stale_lease` with advice to stop, and changes nothing."""
     lease = hold(service, f"stale-{tool}")
     old = {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"] + 1}
@@ -90,7 +90,7 @@ def test_an_old_lease_is_stale(service: Running, tool: str) -> None:
 
 
 @pytest.mark.parametrize("tool", ["heartbeat", "submit", "split", "park"])
-def test_a_lease_of_another_key_is_denied(service: Running, tool: str) -> None:
+def test_a_lease_of_another_key_is_denied(service: RunningService, tool: str) -> None:
     """Using a lease with a key that did not claim it gives `scope_denied`."""
     lease = hold(service, f"theirs-{tool}")
     key = service.key()
@@ -99,7 +99,7 @@ def test_a_lease_of_another_key_is_denied(service: Running, tool: str) -> None:
     )
 
 
-def test_tools_report_missing_permissions(service: Running) -> None:
+def test_tools_report_missing_permissions(service: RunningService) -> None:
     """In claim and resume, another queue gives `forbidden` and a missing effect class `scope_denied`."""
     holder = service.key()
     lease = hold(service, "covered", holder)
@@ -114,7 +114,7 @@ def test_tools_report_missing_permissions(service: Running) -> None:
     assert refused(claimed)["code"] == "scope_denied"
 
 
-def test_tools_report_state_and_idempotency_conflicts(service: Running) -> None:
+def test_tools_report_state_and_idempotency_conflicts(service: RunningService) -> None:
     """Resuming a task that is not parked gives `invalid_state`. Reusing an idempotency key is a conflict."""
     first, second = hold(service, "past-1"), hold(service, "past-2")
     other = service.key()
@@ -136,12 +136,12 @@ def test_a_rate_limited_claim_gets_a_retry_delay(tmp_path: Path) -> None:
         assert problem["retry_after_seconds"] > 0
 
 
-def test_shutdown_ends_waiting_claims(own_service: Running) -> None:
+def test_shutdown_ends_waiting_claims(own_service: RunningService) -> None:
     """A waiting claim gets `unavailable` at shutdown, and the service exits cleanly."""
     own_service.queue("q")
     params = {"name": "claim", "arguments": {"queue": "q", "worker": "w", "wait_seconds": 25}}
     post(own_service, "tools/list")
-    background_call = Aside(post, own_service, "tools/call", params)
+    background_call = BackgroundCall(post, own_service, "tools/call", params)
     time.sleep(0.5)  # let the claim start waiting
     assert own_service.stop() == 0
     reply = background_call.result()
@@ -149,13 +149,13 @@ def test_shutdown_ends_waiting_claims(own_service: Running) -> None:
 
 
 @pytest.mark.parametrize("method", ["GET", "DELETE", "PUT", "HEAD"])
-def test_only_post_is_allowed(service: Running, method: str) -> None:
+def test_only_post_is_allowed(service: RunningService, method: str) -> None:
     """`/mcp` has no streams or sessions, so other methods give 405 and name POST."""
     reply = service.call(method, "/mcp")
     assert (reply.status, reply.headers["allow"]) == (405, "POST, OPTIONS")
 
 
-def test_a_valid_key_is_required(service: Running) -> None:
+def test_a_valid_key_is_required(service: RunningService) -> None:
     """A missing, invalid or revoked key, or one in the query, gives 401."""
     assert post(service, "tools/list", key="wrong").code == "unauthorized"
     assert service.post("/mcp", {}, key=None).code == "unauthorized"
@@ -170,7 +170,7 @@ def test_a_valid_key_is_required(service: Running) -> None:
     assert post(service, "tools/list", key=issued.key).code == "unauthorized"
 
 
-def test_unsupported_bodies_are_rejected(service: Running) -> None:
+def test_unsupported_bodies_are_rejected(service: RunningService) -> None:
     """Other media types, compression, batches, responses and garbage are rejected. Notifications are
     accepted.
     """
@@ -196,7 +196,7 @@ def test_unsupported_bodies_are_rejected(service: Running) -> None:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_i15_a_limit_is_the_same_as_over_http(service: Running, mode: str) -> None:
+def test_i15_a_limit_is_the_same_as_over_http(service: RunningService, mode: str) -> None:
     """I15: an output of exactly 1 MiB in canonical form is stored, and a larger one is rejected."""
     lease = hold(service, f"limit-{mode}")
     remaining = OUTPUT_BYTES_MAX - 2 - 3 * (OUTPUT_BYTES_MAX // 3 - 1)  # bytes left after the quotes
@@ -207,7 +207,7 @@ def test_i15_a_limit_is_the_same_as_over_http(service: Running, mode: str) -> No
 
 
 @pytest.mark.parametrize("revision", ["2025-11-25", "2026-07-28"])
-def test_subscriptions_are_not_supported(service: Running, revision: str) -> None:
+def test_subscriptions_are_not_supported(service: RunningService, revision: str) -> None:
     """A subscription request immediately gets "method not found" with its id."""
     about = {
         "io.modelcontextprotocol/protocolVersion": revision,
@@ -221,7 +221,7 @@ def test_subscriptions_are_not_supported(service: Running, revision: str) -> Non
     assert (reply.json["id"], reply.json["error"]["code"]) == (1, -32601)
 
 
-def test_an_unknown_tool_is_a_protocol_error(service: Running) -> None:
+def test_an_unknown_tool_is_a_protocol_error(service: RunningService) -> None:
     """Calling a tool that is not offered gives error -32602, not a result."""
 
     async def act(client: Client) -> None:
@@ -246,7 +246,7 @@ def test_an_unknown_tool_is_a_protocol_error(service: Running) -> None:
     ],
 )  # fmt: skip
 def test_h16_foreign_origins_and_hosts_are_rejected(
-    cors_service: Running, headers: dict[str, str], status: int
+    cors_service: RunningService, headers: dict[str, str], status: int
 ) -> None:
     """H16: a valid key does not bypass the origin and host checks."""
     reply = post(cors_service, "tools/list", **headers)
@@ -255,7 +255,7 @@ def test_h16_foreign_origins_and_hosts_are_rejected(
         assert reply.code == "forbidden"
 
 
-def test_h11_a_key_in_an_argument_is_never_revealed(service: Running) -> None:
+def test_h11_a_key_in_an_argument_is_never_revealed(service: RunningService) -> None:
     """H11: the caller's key in an argument is rejected, and appears in no response, event or log."""
     key = service.key()
     hidden = {"name": "claim", "arguments": {"queue": "q", "worker": key, "api_key": key}}
@@ -267,7 +267,7 @@ def test_h11_a_key_in_an_argument_is_never_revealed(service: Running) -> None:
     assert [content for content in everything if key[:16].encode() in content] == []
 
 
-def test_h01_half_a_message_has_no_effect(service: Running) -> None:
+def test_h01_half_a_message_has_no_effect(service: RunningService) -> None:
     """H01: clients that disconnect mid-body have no effect and do not disturb others."""
     head = (
         f"POST /mcp HTTP/1.1\r\nhost: {HOST}\r\nauthorization: Bearer {service.admin}\r\n"
@@ -281,7 +281,7 @@ def test_h01_half_a_message_has_no_effect(service: Running) -> None:
     eventually(lambda: len(os.listdir(files)) < before + 10)
 
 
-def test_header_and_body_revisions_must_match(service: Running) -> None:
+def test_header_and_body_revisions_must_match(service: RunningService) -> None:
     """Different revisions in the header and in `_meta` give 400."""
     about = {
         "io.modelcontextprotocol/protocolVersion": "2026-07-28",
@@ -291,7 +291,7 @@ def test_header_and_body_revisions_must_match(service: Running) -> None:
     assert (reply.status, reply.json["error"]["code"]) == (400, -32020)
 
 
-def test_supported_revisions_are_listed(service: Running) -> None:
+def test_supported_revisions_are_listed(service: RunningService) -> None:
     """Both the error for an unsupported revision and discovery list the supported revisions."""
     for version, method in (("2027-01-01", "tools/list"), ("2026-07-28", "server/discover")):
         about = {

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from mcp import Client
 
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 from tests.service.tools import MODES, of, talk
 
 TOKEN_BYTES = 4
@@ -18,7 +18,7 @@ SHOWN_CHARS = 10 << 10  # the smallest limit that any agent program puts on a to
 class Tools:
     """One client's tools."""
 
-    def __init__(self, service: Running, mode: str = MODES[0]) -> None:
+    def __init__(self, service: RunningService, mode: str = MODES[0]) -> None:
         self._service, self._mode = service, mode
 
     def __call__(self, tool: str, **given: Any) -> Any:
@@ -36,7 +36,7 @@ class Tools:
 
 
 @pytest.fixture
-def tools(service: Running) -> Tools:
+def tools(service: RunningService) -> Tools:
     """Provide the tools of the shared service."""
     return Tools(service)
 
@@ -46,14 +46,14 @@ def token_count(document: Any) -> int:
     return len(json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode()) // TOKEN_BYTES
 
 
-def listed(service: Running) -> list[dict[str, Any]]:
+def listed(service: RunningService) -> list[dict[str, Any]]:
     """Return the tool list in its wire format."""
     message = {"jsonrpc": "2.0", "id": 1, "method": "tools/list"}
     found: list[dict[str, Any]] = service.post("/mcp/short", message).json["result"]["tools"]
     return found
 
 
-def test_the_tool_list_fits_its_token_budget(service: Running) -> None:
+def test_the_tool_list_fits_its_token_budget(service: RunningService) -> None:
     """All tools and output schemas take under 2,500 tokens, with room for one or two more tools."""
     tools = listed(service)
     assert token_count(tools) < 2_500 - 2 * 250
@@ -62,7 +62,7 @@ def test_the_tool_list_fits_its_token_budget(service: Running) -> None:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_results_have_no_redundant_fields(service: Running, mode: str) -> None:
+def test_results_have_no_redundant_fields(service: RunningService, mode: str) -> None:
     """Results of claim, heartbeat, split, park, resume and submit have no redundant fields."""
     queue, tools = service.queue(f"short-{mode}"), Tools(service, mode)
     service.enqueue(queue, brief={"do": "it"})
@@ -85,7 +85,7 @@ def test_results_have_no_redundant_fields(service: Running, mode: str) -> None:
     assert queue in tools("queues")["queues"]
 
 
-def test_a_claim_and_submit_fit_their_token_budget(service: Running, tools: Tools) -> None:
+def test_a_claim_and_submit_fit_their_token_budget(service: RunningService, tools: Tools) -> None:
     """One claim and one submit take under 500 tokens, excluding brief and output."""
     service.enqueue(service.queue("short-turn"), brief={})
     arguments = {"queue": "short-turn", "worker": "agent-1"}
@@ -95,7 +95,7 @@ def test_a_claim_and_submit_fit_their_token_budget(service: Running, tools: Tool
     assert sum(token_count(result) for result in read) < 500
 
 
-def test_agents_can_send_notes_progress_and_questions(service: Running) -> None:
+def test_agents_can_send_notes_progress_and_questions(service: RunningService) -> None:
     """An agent can leave notes, report progress and ask a question, whose answer arrives with a heartbeat."""
     queue, first_tools, second_tools = (
         service.queue("short-talk"),
@@ -125,7 +125,7 @@ def test_agents_can_send_notes_progress_and_questions(service: Running) -> None:
     assert (again["checkpoint"], again["questions"]) == ({"page": 2}, beat["answers"])
 
 
-def test_a_large_lease_is_read_in_parts(service: Running, tools: Tools) -> None:
+def test_a_large_lease_is_read_in_parts(service: RunningService, tools: Tools) -> None:
     """A large lease fits every agent program's limit, with essentials first. Long parts can be read in
     full.
     """
@@ -154,7 +154,7 @@ def test_a_large_lease_is_read_in_parts(service: Running, tools: Tools) -> None:
     assert len(piece.text) < SHOWN_CHARS
 
 
-def test_a_deeply_nested_brief_is_readable(service: Running, tools: Tools) -> None:
+def test_a_deeply_nested_brief_is_readable(service: RunningService, tools: Tools) -> None:
     """A brief that client parsers cannot handle does not lose the lease."""
     deep = json.loads('{"a":' * 450 + "1" + "}" * 450)
     service.enqueue(service.queue("short-deep"), brief=deep)
@@ -163,7 +163,7 @@ def test_a_deeply_nested_brief_is_readable(service: Running, tools: Tools) -> No
     assert json.loads(piece.text.partition("\n")[2]) == deep
 
 
-def test_an_empty_claim_reports_remaining_work(service: Running, tools: Tools) -> None:
+def test_an_empty_claim_reports_remaining_work(service: RunningService, tools: Tools) -> None:
     """Results account for others' leases, delayed and blocked tasks, and unanswered questions."""
     queue = service.queue("short-rest")
     for _ in range(2):
@@ -176,7 +176,7 @@ def test_an_empty_claim_reports_remaining_work(service: Running, tools: Tools) -
     assert empty == {"lease": None, "retry_after_seconds": 30, "leased": 1, "waiting": 2, "parked": 1}
 
 
-def test_errors_are_concise(service: Running, tools: Tools) -> None:
+def test_errors_are_concise(service: RunningService, tools: Tools) -> None:
     """An error states only the problem and the next step."""
     result = tools.result("claim", queue="nobody-has-this", worker="w")
     assert result.is_error
@@ -193,7 +193,7 @@ def test_the_full_tool_set_does_not_duplicate_results(tmp_path: Any) -> None:
         assert {"read", "enqueue"} < {tool["name"] for tool in listed(service)}
 
 
-def test_results_match_their_output_schemas(service: Running) -> None:
+def test_results_match_their_output_schemas(service: RunningService) -> None:
     """Results pass the official client's validation, and the schemas allow future fields."""
 
     async def act(client: Client) -> None:

@@ -24,7 +24,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.upkeep.models import Diagnosis, FileFigures, LateQueue, TimeFigures
 from tests.lite.workspace_helpers import set_up_workspace
-from tests.service.running import Running, read_reply, serving
+from tests.service.running import RunningService, read_reply, serving
 
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
@@ -38,7 +38,7 @@ def parse_samples(text: str) -> Samples:
     }
 
 
-def scrape(service: Running) -> Samples:
+def scrape(service: RunningService) -> Samples:
     """Scrape the metrics with the admin key."""
     reply = service.get("/metrics")
     assert reply.status == 200
@@ -52,7 +52,7 @@ def at(found: Samples, name: str, **labels: str) -> float:
 
 
 @contextmanager
-def metrics_service(directory: Path, **env: str) -> Iterator[tuple[Running, str]]:
+def metrics_service(directory: Path, **env: str) -> Iterator[tuple[RunningService, str]]:
     """Run a service with a metrics port, and yield it with the metrics URL."""
     with serving(directory, TESSERA_METRICS_PORT="0", **env) as service:
         service.get("/healthz")
@@ -61,7 +61,7 @@ def metrics_service(directory: Path, **env: str) -> Iterator[tuple[Running, str]
         yield service, found[1]
 
 
-def test_metrics_require_an_admin_key(service: Running) -> None:
+def test_metrics_require_an_admin_key(service: RunningService) -> None:
     """Only an admin key in the `Authorization` header can read metrics, with GET or HEAD."""
     assert service.get("/metrics", key=None).code == "unauthorized"
     assert service.get("/metrics", key=service.key(scopes=["store"])).code == "scope_denied"
@@ -106,7 +106,7 @@ def test_workspace_metrics_require_an_admin_key(tmp_path: Path) -> None:
         assert at(scrape(service), "tessera_tasks", queue="drafts", state="ready") == 0
 
 
-def test_metrics_match_the_work_done(own_service: Running) -> None:
+def test_metrics_match_the_work_done(own_service: RunningService) -> None:
     """Counters and gauges match the work that was done."""
     own_service.queue("q")
     own_service.queue("empty")
@@ -147,7 +147,7 @@ def test_metrics_match_the_work_done(own_service: Running) -> None:
     assert at(found, "process_resident_memory_bytes") > 1 << 20
 
 
-def test_tool_calls_count_as_operations(service: Running) -> None:
+def test_tool_calls_count_as_operations(service: RunningService) -> None:
     """An operation called over MCP is counted like one called over HTTP."""
     before = scrape(service)
     call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "queues", "arguments": {}}}

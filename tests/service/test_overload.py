@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tessera.core.limits import CONCURRENT_CLAIMS
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 SYNC_MS = 200
 CONNECTIONS = 500
@@ -51,12 +51,12 @@ class Client:
         self._writer.close()
 
 
-async def connected(service: Running) -> Client:
+async def connected(service: RunningService) -> Client:
     """Open a connection."""
     return Client(*await asyncio.open_connection("127.0.0.1", service.port), service.admin)
 
 
-async def holder_latencies(service: Running, held: list[str], seconds: float) -> list[float]:
+async def holder_latencies(service: RunningService, held: list[str], seconds: float) -> list[float]:
     """Return the latencies of consecutive heartbeats and submits."""
     client, taken = await connected(service), []
     end = time.monotonic() + seconds
@@ -71,7 +71,7 @@ async def holder_latencies(service: Running, held: list[str], seconds: float) ->
     return sorted(taken)
 
 
-async def claim_continuously(service: Running, stats: ClaimStats, end: float) -> None:
+async def claim_continuously(service: RunningService, stats: ClaimStats, end: float) -> None:
     """Claim continuously on one connection."""
     client = await connected(service)
     while time.monotonic() < end:
@@ -83,7 +83,7 @@ async def claim_continuously(service: Running, stats: ClaimStats, end: float) ->
     client.close()
 
 
-async def latencies_under_load(service: Running, held: list[str], stats: ClaimStats) -> list[float]:
+async def latencies_under_load(service: RunningService, held: list[str], stats: ClaimStats) -> list[float]:
     """Return the latencies of heartbeats and submits under full claim load."""
     end = time.monotonic() + SECONDS
     crowd = [asyncio.create_task(claim_continuously(service, stats, end)) for _ in range(CONNECTIONS)]

@@ -12,12 +12,12 @@ import pytest
 
 from tessera.service.routes import Routes
 from tessera.surface import SURFACE
-from tests.service.running import Running, read_reply
+from tests.service.running import RunningService, read_reply
 
 TEMPLATES = {route.template: route for route in Routes(SURFACE.values())}
 
 
-def test_an_unknown_path_is_not_found(service: Running) -> None:
+def test_an_unknown_path_is_not_found(service: RunningService) -> None:
     """An unknown path gives `not_found`, with or without a key."""
     for path in ("/nothing", "/v1", "/v1/tasks/", "/v1/nothing", "/v1/tasks/a/b/c", "/V1/tasks"):
         reply = service.get(path)
@@ -27,7 +27,7 @@ def test_an_unknown_path_is_not_found(service: Running) -> None:
 
 
 @pytest.mark.parametrize("template", TEMPLATES)
-def test_h08_an_unsupported_method_lists_the_allowed_ones(service: Running, template: str) -> None:
+def test_h08_an_unsupported_method_lists_the_allowed_ones(service: RunningService, template: str) -> None:
     """H08: an unsupported method gives `method_not_allowed`, with the same `Allow` header as OPTIONS."""
     path, allowed = template.replace("{", "").replace("}", ""), TEMPLATES[template].allow
     for method in {"GET", "POST", "PUT", "DELETE", "PATCH", "HEAD"} - set(allowed.split(", ")):
@@ -40,7 +40,7 @@ def test_h08_an_unsupported_method_lists_the_allowed_ones(service: Running, temp
     assert (options.status, options.headers["allow"]) == (204, allowed)
 
 
-def test_a_misspelled_field_gets_a_suggestion(service: Running) -> None:
+def test_a_misspelled_field_gets_a_suggestion(service: RunningService) -> None:
     """An unknown field gets a suggestion. Otherwise the error lists the fields accepted in that place."""
     assert (
         service.post("/v1/tasks", {"queu": "q"}).json["detail"]
@@ -58,12 +58,12 @@ def test_a_misspelled_field_gets_a_suggestion(service: Running) -> None:
     assert lacking.startswith("Field 'kind' is missing (required: brief, kind, queue; optional: ")
 
 
-def test_truncated_json_is_reported(service: Running) -> None:
+def test_truncated_json_is_reported(service: RunningService) -> None:
     """A truncated body is reported as such."""
     assert service.post("/v1/tasks", b'{"queue": "q"').json["detail"] == "Unexpected end of JSON"
 
 
-def test_get_on_a_write_route_changes_nothing(service: Running) -> None:
+def test_get_on_a_write_route_changes_nothing(service: RunningService) -> None:
     """GET on a write route changes neither counts nor the event log."""
     service.queue("untouched")
     service.enqueue("untouched")
@@ -75,7 +75,7 @@ def test_get_on_a_write_route_changes_nothing(service: Running) -> None:
     assert service.get("/v1/events?limit=10000").json["events"][-1]["seq"] == before
 
 
-def test_head_is_get_without_the_body(service: Running) -> None:
+def test_head_is_get_without_the_body(service: RunningService) -> None:
     """HEAD returns the headers of GET and no body."""
     whole, head = service.get("/v1/queues"), service.call("HEAD", "/v1/queues")
 
@@ -103,7 +103,9 @@ def test_head_is_get_without_the_body(service: Running) -> None:
         (b'{"queue": "nowhere", "kind": "k", "brief": {}}', 404),
     ],
 )
-def test_h08_invalid_input_gives_400_with_its_location(service: Running, body: bytes, status: int) -> None:
+def test_h08_invalid_input_gives_400_with_its_location(
+    service: RunningService, body: bytes, status: int
+) -> None:
     """H08: invalid input gives 400 (never 422) with its location. A missing resource gives 404."""
     service.queue("problems")
     reply = service.post("/v1/tasks", body, headers={"content-type": "application/json"})
@@ -119,17 +121,17 @@ def test_h08_invalid_input_gives_400_with_its_location(service: Running, body: b
     "/v1/events?after=-1", "/v1/events?limit=10001", "/v1/tasks/x?task_id=y", "/v1/tasks/x?wait=31",
     "/v1/tasks/x?wait=nan", "/v1/counts?recount=perhaps", "/v1/tasks/%ff",
 ])  # fmt: skip
-def test_an_invalid_query_is_rejected(service: Running, path: str) -> None:
+def test_an_invalid_query_is_rejected(service: RunningService, path: str) -> None:
     """Unknown, repeated, mistyped and out-of-range query parameters give 400."""
     assert service.get(path).code == "invalid_request"
 
 
-def test_a_write_route_rejects_a_query_string(service: Running) -> None:
+def test_a_write_route_rejects_a_query_string(service: RunningService) -> None:
     """An unexpected query string is rejected, not ignored."""
     assert service.post("/v1/tasks/claim?queue=q", {"queue": "q", "worker": "w"}).code == "invalid_request"
 
 
-def test_a_path_parameter_in_the_body_is_rejected(service: Running) -> None:
+def test_a_path_parameter_in_the_body_is_rejected(service: RunningService) -> None:
     """A path parameter repeated in the body is rejected."""
     reply = service.post("/v1/jobs/one", {"job_id": "two", "status": "completed"})
 
@@ -137,7 +139,7 @@ def test_a_path_parameter_in_the_body_is_rejected(service: Running) -> None:
     assert "path" in reply.json["detail"]
 
 
-def test_an_idempotency_key_is_a_header(service: Running) -> None:
+def test_an_idempotency_key_is_a_header(service: RunningService) -> None:
     """A submit's idempotency key must be sent in exactly one header, and not in the body."""
     service.queue("headers")
     task = service.enqueue("headers")
@@ -149,7 +151,7 @@ def test_an_idempotency_key_is_a_header(service: Running) -> None:
     assert service.get(f"/v1/tasks/{task}/results").json["results"] == []
 
 
-def test_h08_an_internal_error_reveals_no_details(own_service: Running) -> None:
+def test_h08_an_internal_error_reveals_no_details(own_service: RunningService) -> None:
     """H08: a corrupted store gives 500 `internal` with the traceback only in the log. The service
     continues.
     """
@@ -169,7 +171,7 @@ def test_h08_an_internal_error_reveals_no_details(own_service: Running) -> None:
     assert own_service.get("/healthz").status == 200
 
 
-def test_non_http_input_gets_a_problem_document(service: Running) -> None:
+def test_non_http_input_gets_a_problem_document(service: RunningService) -> None:
     """Input that is not HTTP gets a problem document, and the connection closes."""
     with service.raw(b"HELLO\r\n\r\n") as sock:
         reply = read_reply(sock)
@@ -179,7 +181,7 @@ def test_non_http_input_gets_a_problem_document(service: Running) -> None:
         assert sock.recv(1) == b""
 
 
-def test_request_ids_are_logged(service: Running) -> None:
+def test_request_ids_are_logged(service: RunningService) -> None:
     """A response's request id is logged with the route template, but not the path or query."""
     reply = service.get("/v1/tasks/very-secret-path?wait=0")
     request_id = reply.headers["x-request-id"]
@@ -192,7 +194,7 @@ def test_request_ids_are_logged(service: Running) -> None:
 
 
 @pytest.mark.parametrize("path", ["/healthz", "/v1/nothing", "/v1/queues"])
-def test_responses_have_a_date_and_problems_a_title(service: Running, path: str) -> None:
+def test_responses_have_a_date_and_problems_a_title(service: RunningService, path: str) -> None:
     """`Date` is the time of the response, and a problem's title is its status phrase."""
     reply = service.get(path)
 

@@ -9,7 +9,7 @@ import socket
 import pytest
 
 from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX
-from tests.service.running import Aside, Reply, ResponseReader, Running, read_reply
+from tests.service.running import BackgroundCall, Reply, ResponseReader, RunningService, read_reply
 
 GET = b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n"
 CHUNKED = (
@@ -50,7 +50,7 @@ def read_last_reply(sock: socket.socket) -> Reply:
 
 
 @pytest.mark.parametrize("name", MALFORMED)
-def test_a_malformed_request_gets_a_problem_document(service: Running, name: str) -> None:
+def test_a_malformed_request_gets_a_problem_document(service: RunningService, name: str) -> None:
     """A malformed request gets a 400 problem with a logged id and no echo, however it is split.
 
     The connection then closes.
@@ -68,7 +68,7 @@ def test_a_malformed_request_gets_a_problem_document(service: Running, name: str
         assert reply.headers["x-request-id"]
 
 
-def test_malformed_requests_are_logged(own_service: Running) -> None:
+def test_malformed_requests_are_logged(own_service: RunningService) -> None:
     """Each malformed request is counted and logged with its id and status, but not its content."""
     ids = []
     for text in MALFORMED.values():
@@ -93,7 +93,7 @@ def _send(sock: socket.socket, data: bytes) -> None:
 
 
 @pytest.mark.parametrize("host", ["h", "", "h:1", "127.0.0.1:8787", "[::1]", "[::1]:80", "a_b.example"])
-def test_any_host_name_is_accepted(service: Running, host: str) -> None:
+def test_any_host_name_is_accepted(service: RunningService, host: str) -> None:
     """HTTP/1.1 accepts any host name, and HTTP/1.0 needs none."""
     with service.raw(f"GET /healthz HTTP/1.1\r\nhost: {host}\r\n\r\n".encode()) as sock:
         assert read_reply(sock).status == 200
@@ -101,7 +101,7 @@ def test_any_host_name_is_accepted(service: Running, host: str) -> None:
         assert read_last_reply(sock).status == 200
 
 
-def test_the_target_length_limit_is_exact(service: Running) -> None:
+def test_the_target_length_limit_is_exact(service: RunningService) -> None:
     """A target at the limit is accepted. One byte more gives 414 without waiting for the rest."""
     start, end = b"GET /v1/nouns?query=", b" HTTP/1.1\r\nhost: h\r\n\r\n"
     most = start + b"x" * (TARGET_BYTES_MAX - len(start) + len(b"GET "))
@@ -113,13 +113,13 @@ def test_the_target_length_limit_is_exact(service: Running) -> None:
         assert reply.headers["x-request-id"]
 
 
-def test_the_longest_encoded_search_fits_the_target_limit(service: Running) -> None:
+def test_the_longest_encoded_search_fits_the_target_limit(service: RunningService) -> None:
     """The longest valid query fits within the limit for targets."""
     reply = service.get(f"/v1/nouns?query={'%F0%9F%90%9D' * 4_096}")
     assert (reply.status, reply.json["nouns"]) == (200, [])
 
 
-def test_header_size_and_count_limits_are_exact(service: Running) -> None:
+def test_header_size_and_count_limits_are_exact(service: RunningService) -> None:
     """Headers at the size and count limits are accepted. More gives 431, even if they are incomplete."""
     line, rest = b"GET /healthz HTTP/1.1\r\nhost: h\r\n", HEAD_BYTES_MAX - len(b"/healthzhost: h\r\n")
     long = b"x: " + b"y" * (rest - len(b"x: \r\n"))
@@ -133,7 +133,7 @@ def test_header_size_and_count_limits_are_exact(service: Running) -> None:
         assert reply.headers["x-request-id"]
 
 
-def test_trailers_cannot_override_headers(service: Running) -> None:
+def test_trailers_cannot_override_headers(service: RunningService) -> None:
     """Trailers cannot override headers. Endless trailers or chunk extensions give 431."""
     service.queue("trailers")
     body = json.dumps({"queue": "trailers", "kind": "k", "brief": {}}).encode()
@@ -144,12 +144,12 @@ def test_trailers_cannot_override_headers(service: Running) -> None:
             assert ResponseReader(sock).statuses(2) == [201, 200]
     for endless in (chunks + b"x: " + b"y" * (1 << 20), b"2;" + b"y" * (1 << 20)):
         with service.raw(head) as sock:
-            sending = Aside(_send, sock, endless)
+            sending = BackgroundCall(_send, sock, endless)
             assert read_last_reply(sock).status == 431
             sending.result()
 
 
-def test_a_request_can_arrive_one_byte_at_a_time(service: Running) -> None:
+def test_a_request_can_arrive_one_byte_at_a_time(service: RunningService) -> None:
     """A request gets the same response on either path, however it is split."""
     service.queue("cut")
     body = json.dumps({"queue": "cut", "worker": "w"}).encode()
@@ -172,7 +172,7 @@ def test_a_request_can_arrive_one_byte_at_a_time(service: Running) -> None:
 
 
 @pytest.mark.parametrize("target", ["http://h/healthz", "HTTP://h:80/healthz", "https://h/healthz?x"])
-def test_an_absolute_url_is_accepted_as_the_target(service: Running, target: str) -> None:
+def test_an_absolute_url_is_accepted_as_the_target(service: RunningService, target: str) -> None:
     """An absolute URL is treated as its path, or as `/` if it has none."""
     with service.raw(f"GET {target} HTTP/1.1\r\nhost: h\r\n\r\n".encode()) as sock:
         assert read_reply(sock).status == 200
@@ -182,7 +182,7 @@ def test_an_absolute_url_is_accepted_as_the_target(service: Running, target: str
         assert (reply.status, reply.headers["location"]) == (303, "/board")
 
 
-def test_upgrade_requests_are_ignored(service: Running) -> None:
+def test_upgrade_requests_are_ignored(service: RunningService) -> None:
     """Upgrade requests are ignored silently, and the connection continues with HTTP/1.1."""
     for offer in ("h2c", "websocket"):
         request = GET[:-2] + f"connection: Upgrade\r\nupgrade: {offer}\r\n\r\n".encode()
@@ -191,7 +191,7 @@ def test_upgrade_requests_are_ignored(service: Running) -> None:
     assert not re.search("upgrade|websocket", service.log.read_text(), re.IGNORECASE)
 
 
-def test_a_malformed_pipelined_request_is_rejected_last(service: Running) -> None:
+def test_a_malformed_pipelined_request_is_rejected_last(service: RunningService) -> None:
     """The 400 for a malformed pipelined request is sent last.
 
     Otherwise the client would take it as the response to an earlier request that did succeed.
@@ -214,11 +214,11 @@ def test_a_malformed_pipelined_request_is_rejected_last(service: Running) -> Non
                 assert responses.has_ended()
 
 
-def test_endless_pipelining_uses_constant_memory(service: Running) -> None:
+def test_endless_pipelining_uses_constant_memory(service: RunningService) -> None:
     """Megabytes of pipelined requests are all answered in constant memory, without starving others."""
     before, number = service.memory_bytes(), 10_000
     with service.raw() as sock:
-        sending = Aside(_send, sock, GET * number)
+        sending = BackgroundCall(_send, sock, GET * number)
         responses = sock.makefile("rb")
         for _ in range(number // 2):
             _skip(responses)
@@ -238,7 +238,7 @@ def _skip(responses: object) -> None:
     assert responses.read(11) == b'{"ok":true}'
 
 
-def test_a_client_that_never_reads_cannot_exhaust_memory(service: Running) -> None:
+def test_a_client_that_never_reads_cannot_exhaust_memory(service: RunningService) -> None:
     """A client that sends many requests and reads nothing cannot exhaust memory."""
     stored = service.post("/v1/stores/large/records/one", {"value": "x" * (1 << 19)})
     assert stored.status in (200, 201), stored.body
@@ -254,7 +254,7 @@ def test_a_client_that_never_reads_cannot_exhaust_memory(service: Running) -> No
             assert len(responses.next().body) > 1 << 19
 
 
-def test_a_disconnect_is_detected_behind_a_pipelined_request(service: Running) -> None:
+def test_a_disconnect_is_detected_behind_a_pipelined_request(service: RunningService) -> None:
     """A stream or waiting claim ends on disconnect or half-close, even with a request pipelined behind it."""
     service.queue("left")
     key = f"authorization: Bearer {service.admin}\r\n".encode()
@@ -275,7 +275,7 @@ def test_a_disconnect_is_detected_behind_a_pipelined_request(service: Running) -
     assert service.claim("left").json["task_id"] == task
 
 
-def _until(service: Running, metric: str, number: int) -> None:
+def _until(service: RunningService, metric: str, number: int) -> None:
     for _ in range(500):
         page = service.get("/metrics").body.decode()
         if re.search(rf"^{metric}(?:{{[^}}]*}})? {number}\.0$", page, re.MULTILINE):

@@ -10,13 +10,15 @@ from typing import Any
 import pytest
 
 import tessera
-from tests.service.running import HOST, Running
+from tests.service.running import HOST, RunningService
 
 
-class Follower:
+class StreamClient:
     """An event stream client."""
 
-    def __init__(self, service: Running, query: str = "follow=true", key: str = "", **headers: str) -> None:
+    def __init__(
+        self, service: RunningService, query: str = "follow=true", key: str = "", **headers: str
+    ) -> None:
         self._connection = http.client.HTTPConnection(HOST, service.port, timeout=20)
         given = {"authorization": f"Bearer {key or service.admin}", **headers}
         self._connection.request("GET", f"/v1/events?{query}", headers=given)
@@ -40,16 +42,16 @@ class Follower:
         self._connection.close()
 
 
-def last_seq(service: Running) -> int:
+def last_seq(service: RunningService) -> int:
     """Return the sequence number of the latest event."""
     return int(service.get("/v1/events?limit=10000").json["events"][-1]["seq"])
 
 
-def test_events_are_streamed_once_and_in_order(service: Running) -> None:
+def test_events_are_streamed_once_and_in_order(service: RunningService) -> None:
     """Existing and new events arrive promptly, in order and without gaps."""
     service.queue("told")
     after = last_seq(service)
-    follower = Follower(service, f"follow=true&after={after}")
+    follower = StreamClient(service, f"follow=true&after={after}")
     assert follower.answer.headers["content-type"] == "text/event-stream"
     seqs = []
     for number in range(30):
@@ -65,13 +67,13 @@ def test_events_are_streamed_once_and_in_order(service: Running) -> None:
     assert seqs == list(range(after + 1, after + 31))
 
 
-def test_last_event_id_resumes_a_stream(service: Running) -> None:
+def test_last_event_id_resumes_a_stream(service: RunningService) -> None:
     """`Last-Event-ID` overrides `after`, so a reconnecting browser misses nothing."""
     service.queue("back")
     first = last_seq(service)
     service.enqueue("back")
     service.enqueue("back")
-    follower = Follower(service, "follow=true&after=0", **{"last-event-id": str(first + 1)})
+    follower = StreamClient(service, "follow=true&after=0", **{"last-event-id": str(first + 1)})
     event = follower.event()
     follower.close()
 
@@ -82,9 +84,9 @@ def test_last_event_id_resumes_a_stream(service: Running) -> None:
         assert (reply.status, reply.code) == (400, "invalid_request")
 
 
-def test_events_from_another_process_are_streamed(service: Running) -> None:
+def test_events_from_another_process_are_streamed(service: RunningService) -> None:
     """Events written by another process are streamed too."""
-    follower = Follower(service, f"follow=true&after={last_seq(service)}")
+    follower = StreamClient(service, f"follow=true&after={last_seq(service)}")
     with tessera.open(str(service.store)) as store:
         store.define_queue("beside")
     event = follower.event()
@@ -94,10 +96,10 @@ def test_events_from_another_process_are_streamed(service: Running) -> None:
     assert (event["type"], event["queue"]) == ("queue_defined", "beside")
 
 
-def test_a_revoked_key_ends_its_stream(service: Running) -> None:
+def test_a_revoked_key_ends_its_stream(service: RunningService) -> None:
     """Revoking a key ends its stream before any later event."""
     issued = service.post("/v1/admin/keys", {"scopes": ["admin"]}).json
-    follower = Follower(service, f"follow=true&after={last_seq(service)}", key=issued["key"])
+    follower = StreamClient(service, f"follow=true&after={last_seq(service)}", key=issued["key"])
     service.post(f"/v1/admin/keys/{issued['grant']['key_id']}/revoke")
     events = []
     while (event := follower.event()) is not None:
@@ -108,15 +110,15 @@ def test_a_revoked_key_ends_its_stream(service: Running) -> None:
 
 
 @pytest.mark.parametrize("grant", [{}, {"scopes": ["store"]}])
-def test_the_stream_requires_an_admin_key(service: Running, grant: dict[str, Any]) -> None:
+def test_the_stream_requires_an_admin_key(service: RunningService, grant: dict[str, Any]) -> None:
     """A key without the admin scope gets an error, not a stream."""
     assert service.get("/v1/events?follow=true", key=service.key(**grant)).code == "scope_denied"
 
 
-def test_closed_streams_leak_nothing(service: Running) -> None:
+def test_closed_streams_leak_nothing(service: RunningService) -> None:
     """A hundred short-lived streams leak no threads or connections."""
     before = service.threads()
-    followers = [Follower(service, f"follow=true&after={last_seq(service)}") for _ in range(100)]
+    followers = [StreamClient(service, f"follow=true&after={last_seq(service)}") for _ in range(100)]
     service.queue("left")
     for follower in followers:
         event = follower.event()

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from tests.service.operation_data import REQUEST_FIELDS, ROWS, OperationData, call_operation
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 WITHOUT_KEY = {"health"}
 ADMIN = {name for name, row in ROWS.items() if row.needs == "admin"}
@@ -18,7 +18,7 @@ HOLDER = {name for name, row in ROWS.items() if row.needs.startswith("the key th
 
 
 @pytest.mark.parametrize("name", ROWS)
-def test_each_operation_succeeds_with_a_sufficient_key(service: Running, name: str) -> None:
+def test_each_operation_succeeds_with_a_sufficient_key(service: RunningService, name: str) -> None:
     """With a sufficient key, each operation returns its status and model."""
     data, row = OperationData(service), ROWS[name]
     if name in AGENT:
@@ -41,7 +41,7 @@ def test_each_operation_succeeds_with_a_sufficient_key(service: Running, name: s
 
 
 @pytest.mark.parametrize("name", ROWS)
-def test_each_operation_requires_a_key(service: Running, name: str) -> None:
+def test_each_operation_requires_a_key(service: RunningService, name: str) -> None:
     """A missing or invalid key gives `unauthorized` before validation. Only health is public."""
     path = (ROWS[name].path or "").replace("{", "").replace("}", "")
     without = service.call(ROWS[name].method, path, key=None)
@@ -56,7 +56,7 @@ def test_each_operation_requires_a_key(service: Running, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(ADMIN))
-def test_admin_operations_require_an_admin_key(service: Running, name: str) -> None:
+def test_admin_operations_require_an_admin_key(service: RunningService, name: str) -> None:
     """Admin operations give `scope_denied` to a key with every other permission."""
     data = OperationData(service)
 
@@ -66,7 +66,7 @@ def test_admin_operations_require_an_admin_key(service: Running, name: str) -> N
 
 
 @pytest.mark.parametrize("name", sorted(STORE))
-def test_store_operations_require_the_store_scope(service: Running, name: str) -> None:
+def test_store_operations_require_the_store_scope(service: RunningService, name: str) -> None:
     """Store operations give `forbidden` without the store scope, even to an admin."""
     data = OperationData(service)
 
@@ -78,7 +78,7 @@ def test_store_operations_require_the_store_scope(service: Running, name: str) -
 @pytest.mark.parametrize(
     "name", sorted(set(ROWS) - ADMIN - ANY_KEY - STORE - AGENT - WORKSPACE - WITHOUT_KEY)
 )
-def test_another_queues_key_is_forbidden(service: Running, name: str) -> None:
+def test_another_queues_key_is_forbidden(service: RunningService, name: str) -> None:
     """A key for another queue gets `forbidden` from every task operation."""
     data = OperationData(service)
     other = service.key(queues=["elsewhere"], scopes=["store"])
@@ -93,7 +93,7 @@ def test_another_queues_key_is_forbidden(service: Running, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(HOLDER - {"submit_batch"}))
-def test_a_key_that_does_not_hold_the_lease_is_denied(service: Running, name: str) -> None:
+def test_a_key_that_does_not_hold_the_lease_is_denied(service: RunningService, name: str) -> None:
     """A key that covers the queue but did not claim the lease gets `scope_denied`."""
     data = OperationData(service)
 
@@ -102,7 +102,7 @@ def test_a_key_that_does_not_hold_the_lease_is_denied(service: Running, name: st
     assert (reply.status, reply.code) == (403, "scope_denied")
 
 
-def test_the_test_data_covers_every_operation(service: Running) -> None:
+def test_the_test_data_covers_every_operation(service: RunningService) -> None:
     """The test data covers exactly the operations that take fields."""
     assert set(REQUEST_FIELDS) <= set(ROWS)
     for name in set(ROWS) - set(REQUEST_FIELDS):

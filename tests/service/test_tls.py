@@ -14,7 +14,7 @@ import trustme
 
 import tessera
 from tessera.core.errors import Unavailable
-from tests.service.running import HOST, Running, serving
+from tests.service.running import HOST, RunningService, serving
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ def authority() -> trustme.CA:
 
 
 @pytest.fixture
-def secure(authority: trustme.CA, tmp_path: Path) -> Iterator[Running]:
+def secure(authority: trustme.CA, tmp_path: Path) -> Iterator[RunningService]:
     """Run a service with a certificate."""
     made = authority.issue_cert(HOST)
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
@@ -35,7 +35,7 @@ def secure(authority: trustme.CA, tmp_path: Path) -> Iterator[Running]:
 
 
 def test_a_client_must_trust_the_certificate_authority(
-    secure: Running, authority: trustme.CA, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    secure: RunningService, authority: trustme.CA, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client that trusts the authority can connect. Any other gets an error with advice."""
     url = f"https://{HOST}:{secure.port}"
@@ -49,7 +49,7 @@ def test_a_client_must_trust_the_certificate_authority(
         assert [queue.name for queue in store.queues()] == ["q"]
 
 
-def test_idle_connections_do_not_delay_shutdown(secure: Running, authority: trustme.CA) -> None:
+def test_idle_connections_do_not_delay_shutdown(secure: RunningService, authority: trustme.CA) -> None:
     """An idle TLS connection does not delay shutdown."""
     trusts = ssl.create_default_context()
     authority.configure_trust(trusts)

@@ -17,7 +17,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 
 import tessera
 from tessera.core.names import HOW_TO_GET_OTEL
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 TRACE, OTHER = "0af7651916cd43dd8448eb211c80319c", "4bf92f3577b34da6a3ce929d0e0e4736"
 PARENT, SECOND = f"00-{TRACE}-b7ad6b7169203331-01", f"00-{OTHER}-00f067aa0ba902b7-01"
@@ -82,14 +82,14 @@ def trace_id_of(span: Any) -> str:
 
 
 @contextmanager
-def traced(directory: Path, collector: Collector) -> Iterator[Running]:
+def traced(directory: Path, collector: Collector) -> Iterator[RunningService]:
     """Run a service that has exported all its spans by the time it stops."""
     with serving(directory, **collector.env) as service:
         yield service
         assert service.stop() == 0
 
 
-def enqueue(service: Running, trace: str | None = None, **fields: Any) -> str:
+def enqueue(service: RunningService, trace: str | None = None, **fields: Any) -> str:
     """Enqueue a task, optionally with a `traceparent` header."""
     headers = {} if trace is None else {"traceparent": trace}
     reply = service.post("/v1/tasks", {"queue": "q", "kind": "k", "brief": {}, **fields}, headers=headers)
@@ -97,7 +97,7 @@ def enqueue(service: Running, trace: str | None = None, **fields: Any) -> str:
     return str(reply.json["task_id"])
 
 
-def test_a_task_keeps_its_trace(service: Running) -> None:
+def test_a_task_keeps_its_trace(service: RunningService) -> None:
     """A task's trace comes from its field, or else a valid header. Every lease and heartbeat returns it."""
     service.queue("q", backoff_base_seconds=0)
     for trace, fields in ((PARENT, {}), (SECOND, {"traceparent": PARENT}), ("nonsense", {}), (None, {})):
@@ -133,7 +133,7 @@ def test_children_and_requeued_tasks_inherit_the_trace(tmp_path: Path) -> None:
         assert again.traceparent == PARENT
 
 
-def test_mcp_calls_propagate_the_trace(service: Running) -> None:
+def test_mcp_calls_propagate_the_trace(service: RunningService) -> None:
     """A task enqueued over MCP takes its trace from `_meta`, and a claim returns it."""
     service.queue("tools")
     with serving(service.store.parent, TESSERA_MCP_TOOLS="all") as own_service:
@@ -144,7 +144,7 @@ def test_mcp_calls_propagate_the_trace(service: Running) -> None:
     assert lease["structuredContent"]["lease"]["traceparent"] == PARENT
 
 
-def _tool(service: Running, params: dict[str, Any]) -> Any:
+def _tool(service: RunningService, params: dict[str, Any]) -> Any:
     call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
     headers = {"accept": "application/json, text/event-stream", "mcp-protocol-version": "2025-11-25"}
     return service.post("/mcp", call, headers=headers).json["result"]

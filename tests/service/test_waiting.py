@@ -14,7 +14,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import CONCURRENT_CLAIMS
-from tests.service.running import Aside, Running, serving
+from tests.service.running import BackgroundCall, RunningService, serving
 
 
 def eventually(holds: Callable[[], Any], seconds: float = 10) -> None:
@@ -25,14 +25,14 @@ def eventually(holds: Callable[[], Any], seconds: float = 10) -> None:
         time.sleep(0.02)
 
 
-def waiting(service: Running, queue: str, seconds: float = 20, **extra: Any) -> Aside:
+def waiting(service: RunningService, queue: str, seconds: float = 20, **extra: Any) -> BackgroundCall:
     """Start a claim and let it begin waiting."""
-    background_call = Aside(service.claim, queue, wait_seconds=seconds, **extra)
+    background_call = BackgroundCall(service.claim, queue, wait_seconds=seconds, **extra)
     time.sleep(0.2)
     return background_call
 
 
-def test_an_empty_claim_has_retry_after(service: Running) -> None:
+def test_an_empty_claim_has_retry_after(service: RunningService) -> None:
     """A 204 has `Retry-After` of 1 to 30 seconds until the next task is due, with or without waiting."""
     service.queue("empty")
     assert service.claim("empty").headers["retry-after"] == "30"
@@ -44,11 +44,11 @@ def test_an_empty_claim_has_retry_after(service: Running) -> None:
 
 
 @pytest.mark.parametrize("path", ["claim", "claim-batch"])
-def test_a_waiting_claim_gets_a_new_task(service: Running, path: str) -> None:
+def test_a_waiting_claim_gets_a_new_task(service: RunningService, path: str) -> None:
     """A waiting claim gets a new task immediately."""
     service.queue(f"comes-{path}")
     body = {"queue": f"comes-{path}", "worker": "w", "wait_seconds": 20}
-    background_call = Aside(service.post, f"/v1/tasks/{path}", body)
+    background_call = BackgroundCall(service.post, f"/v1/tasks/{path}", body)
     time.sleep(0.3)
     start = time.monotonic()
     task_id = service.enqueue(f"comes-{path}")
@@ -61,7 +61,7 @@ def test_a_waiting_claim_gets_a_new_task(service: Running, path: str) -> None:
 
 @pytest.mark.parametrize("how", ["released", "resumed", "retry", "lapse", "delay", "dependency", "unpaused",
                                  "another process"])  # fmt: skip
-def test_any_newly_claimable_task_wakes_a_waiting_claim(service: Running, how: str) -> None:
+def test_any_newly_claimable_task_wakes_a_waiting_claim(service: RunningService, how: str) -> None:
     """A waiting claim gets a task made claimable by an operation, by time or by another process."""
     name = service.queue(
         f"wakes-{how.replace(' ', '-')}", backoff_base_seconds=1, heartbeat_seconds=1, miss_limit=1
@@ -97,7 +97,7 @@ def test_any_newly_claimable_task_wakes_a_waiting_claim(service: Running, how: s
     assert background_call.result(10).status == 200
 
 
-def test_waiters_are_served_in_order_and_by_filter(service: Running) -> None:
+def test_waiters_are_served_in_order_and_by_filter(service: RunningService) -> None:
     """Similar claims are served in order. A claim for another kind keeps waiting and blocks no others."""
     service.queue("order")
     other = waiting(service, "order", kinds=["other"])
@@ -112,17 +112,17 @@ def test_waiters_are_served_in_order_and_by_filter(service: Running) -> None:
     assert other.result(5).json["kind"] == "other"
 
 
-def test_a_batch_serves_many_waiters(service: Running) -> None:
+def test_a_batch_serves_many_waiters(service: RunningService) -> None:
     """Forty tasks enqueued together go to forty waiting claims, one each."""
     service.queue("many")
-    background_calls = [Aside(service.claim, "many", wait_seconds=20) for _ in range(40)]
+    background_calls = [BackgroundCall(service.claim, "many", wait_seconds=20) for _ in range(40)]
     time.sleep(0.5)
     service.post("/v1/tasks/batch", {"tasks": [{"queue": "many", "kind": "k", "brief": {}}] * 40})
 
     assert len({background_call.result(10).json["task_id"] for background_call in background_calls}) == 40
 
 
-def test_a_disconnected_client_claims_nothing(service: Running) -> None:
+def test_a_disconnected_client_claims_nothing(service: RunningService) -> None:
     """Claims from disconnected clients leave no lease and use no attempt of a later task."""
     service.queue("gone")
     body = json.dumps({"queue": "gone", "worker": "w", "wait_seconds": 20}).encode()
@@ -141,7 +141,7 @@ def test_a_disconnected_client_claims_nothing(service: Running) -> None:
     assert stayed.result().json["attempts"] == 1
 
 
-def test_a_disconnect_right_after_a_claim_releases_the_lease(service: Running) -> None:
+def test_a_disconnect_right_after_a_claim_releases_the_lease(service: RunningService) -> None:
     """If a client disconnects right after claiming, the lease is released without counting a failure."""
     service.queue("late")
     for _ in range(30):
@@ -164,7 +164,7 @@ def test_a_disconnect_right_after_a_claim_releases_the_lease(service: Running) -
     assert {task["failures"] for task in tasks} == {0}
 
 
-def test_an_idempotent_claim_survives_a_lost_response(service: Running) -> None:
+def test_an_idempotent_claim_survives_a_lost_response(service: RunningService) -> None:
     """With an idempotency key, a disconnected client's lease is kept and returned to its retry."""
     service.queue("keyed")
     task_id = service.enqueue("keyed")
@@ -201,7 +201,7 @@ def test_a_queued_claim_has_a_deadline(tmp_path: Path) -> None:
         own_service.get("/v1/queues")
         other = sqlite3.connect(own_service.store, isolation_level=None)
         other.execute("begin immediate")
-        background_calls = [Aside(own_service.claim, "q") for _ in range(CONCURRENT_CLAIMS)]
+        background_calls = [BackgroundCall(own_service.claim, "q") for _ in range(CONCURRENT_CLAIMS)]
         time.sleep(0.5)
         refused = own_service.claim("q")
         other.execute("rollback")
@@ -221,12 +221,12 @@ def test_the_claim_rate_limit_applies_per_key(tmp_path: Path) -> None:
         assert own_service.post("/v1/tasks/claim", body, key=own_service.key()).status == 204
 
 
-def test_a_long_poll_waits_for_a_task_to_finish(service: Running) -> None:
+def test_a_long_poll_waits_for_a_task_to_finish(service: RunningService) -> None:
     """`?wait=` returns when the task finishes, immediately if it already has, or else at the timeout."""
     service.queue("ends")
     task_id = service.enqueue("ends")
     assert service.get(f"/v1/tasks/{task_id}?wait=0.2").json["state"] == "ready"
-    background_call = Aside(service.get, f"/v1/tasks/{task_id}?wait=20")
+    background_call = BackgroundCall(service.get, f"/v1/tasks/{task_id}?wait=20")
     time.sleep(0.2)
     service.claim("ends")
     assert background_call.is_alive()
@@ -239,12 +239,12 @@ def test_a_long_poll_waits_for_a_task_to_finish(service: Running) -> None:
     assert service.get("/v1/tasks/none?wait=20").code == "not_found"
 
 
-def test_a_long_poll_waits_for_feed_items(service: Running) -> None:
+def test_a_long_poll_waits_for_feed_items(service: RunningService) -> None:
     """`?wait=` on a feed returns when there are items, or empty at the timeout. The feed may be new."""
     empty = service.get("/v1/feeds/news?wait=0.2")
     assert (empty.status, empty.json["items"], empty.json["next"]) == (200, [], 0)
-    background_call = Aside(service.get, "/v1/feeds/news?wait=20")
-    other = Aside(service.get, "/v1/feeds/other?wait=1")
+    background_call = BackgroundCall(service.get, "/v1/feeds/news?wait=20")
+    other = BackgroundCall(service.get, "/v1/feeds/other?wait=1")
     time.sleep(0.2)
     start = time.monotonic()
     assert service.post("/v1/feeds/news", {"payload": {"a": 1}}).status == 201

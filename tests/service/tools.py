@@ -11,17 +11,17 @@ import httpx2
 from mcp import Client
 from mcp.client.streamable_http import streamable_http_client
 
-from tests.service.running import HOST, Reply, Running
+from tests.service.running import HOST, Reply, RunningService
 
 HANDSHAKE, STATELESS = "legacy", "2026-07-28"
 MODES = (HANDSHAKE, STATELESS)
-SEVEN = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]
+DEFAULT_TOOLS = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]
 ACCEPT = {"accept": "application/json, text/event-stream"}
 Act = Callable[[Client], Awaitable[Any]]
 
 
 async def session(
-    service: Running,
+    service: RunningService,
     action: Act,
     mode: str = STATELESS,
     key: str | None = None,
@@ -36,12 +36,16 @@ async def session(
             return await action(client)
 
 
-def talk(service: Running, action: Act, mode: str = STATELESS, key: str | None = None, **headers: str) -> Any:
+def talk(
+    service: RunningService, action: Act, mode: str = STATELESS, key: str | None = None, **headers: str
+) -> Any:
     """Run `act` with a new official client from a synchronous test."""
     return asyncio.run(session(service, action, mode, key, **headers))
 
 
-def call(service: Running, tool: str, *, mode: str = STATELESS, key: str | None = None, **given: Any) -> Any:
+def call(
+    service: RunningService, tool: str, *, mode: str = STATELESS, key: str | None = None, **given: Any
+) -> Any:
     """Call one tool and return its result."""
     return talk(service, lambda client: client.call_tool(tool, given), mode, key)
 
@@ -62,14 +66,16 @@ def refused(result: Any) -> dict[str, Any]:
     return problem
 
 
-def post(service: Running, method: str, params: Any = None, *, key: str = "admin", **headers: str) -> Reply:
+def post(
+    service: RunningService, method: str, params: Any = None, *, key: str = "admin", **headers: str
+) -> Reply:
     """Post one raw message in a revision with a handshake. Underscores in header names become hyphens."""
     extra = {name.replace("_", "-"): value for name, value in headers.items()}
     message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params or {}}
     return service.post("/mcp", message, key=key, headers={**ACCEPT, **extra})
 
 
-def hold(service: Running, queue: str, key: str | None = None) -> dict[str, Any]:
+def hold(service: RunningService, queue: str, key: str | None = None) -> dict[str, Any]:
     """Claim a task in a new queue and return the lease."""
     service.queue(queue)
     service.enqueue(queue)

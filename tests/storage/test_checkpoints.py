@@ -138,6 +138,8 @@ def test_a_long_reader_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.Mon
         reader.execute("select count(*) from tasks").fetchall()
         while log.stat().st_size < 1 << 20:
             await engine.submit(enqueue, OWNER, SPEC)
+        for _ in range(200):  # the log may have been large already, so make sure that the reader lags
+            await engine.submit(enqueue, OWNER, SPEC)
         monkeypatch.setattr(LoopEngine, "_requeue", note)
         for _ in range(400):
             await engine.submit(enqueue, OWNER, SPEC)

@@ -161,19 +161,19 @@ def test_notification_payloads() -> None:
     assert encoded(CommitSummary(), "node-1") is None
 
 
-def test_passwords_are_never_revealed(caplog: pytest.LogCaptureFixture) -> None:
+def test_passwords_are_never_revealed(caplog: pytest.LogCaptureFixture, closed_port: int) -> None:
     """The URL's password appears in no error or log, however malformed the URL is."""
     secret = "open-sesame"
     for rest in (
-        f"me:{secret}@127.0.0.1:1/db",
-        f"me:{secret}@h:bad/db",
-        f"me:{secret}%@h/db",
-        f"h/db?password={secret}&port=1&host=127.0.0.1",
+        f"me:{secret}@127.0.0.1:{closed_port}/db",
+        f"me:{secret}@127.0.0.1:bad/db",
+        f"me:{secret}%@127.0.0.1:{closed_port}/db",
+        f"h/db?password={secret}&port={closed_port}&host=127.0.0.1",
     ):
         with pytest.raises((Unavailable, InvalidRequest)) as refused:
             tessera.open(f"postgresql://{rest}")
         assert secret not in str(refused.value)
-    found = tessera.doctor(f"postgresql://me:{secret}@127.0.0.1:1/db")
+    found = tessera.doctor(f"postgresql://me:{secret}@127.0.0.1:{closed_port}/db")
     assert not found.ok
     assert secret not in repr(found) + caplog.text
 

@@ -18,7 +18,7 @@ from tessera.core.limits import CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX, 
 from tessera.core.runtime import real_runtime
 from tessera.storage.postgres.connection import Dsn, translate_error
 from tessera.testing_postgres import Server, on_database
-from tests.service.running import Reply, Running
+from tests.service.running import Reply, RunningService
 from tests.storage.pooler import Pooler
 from tests.storage.verified_store import wait_for_lock_waiter
 from tests.system.chaos.nodes import SERVE, Node
@@ -175,7 +175,7 @@ def as_user(dsn: str, user: str) -> str:
 def send_request(node: Node, key: str, path: str, body: Any = None) -> Reply:
     """Send a request to a node and return its response."""
     port = int(node.url.rpartition(":")[2])
-    running = Running(port, node.log, node.log, node.process, key)
+    running = RunningService(port, node.log, node.log, node.process, key)
     return running.call("GET" if body is None else "POST", path, body)
 
 

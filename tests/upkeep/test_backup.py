@@ -232,9 +232,9 @@ def test_a_full_disk_keeps_the_previous_backup(sample: SampleStore, free_bytes: 
     assert file.read_text() == "an older one"
 
 
-def test_maintenance_rejects_a_service_url() -> None:
+def test_maintenance_rejects_a_service_url(unreachable_url: str) -> None:
     """Verify, backup, restore and doctor reject a service URL and point to the store's own machine."""
-    url = "http://127.0.0.1:1"
+    url = unreachable_url
     with tessera.open(url, key="none") as store:
         for action in (
             store.verify,
@@ -242,7 +242,5 @@ def test_maintenance_rejects_a_service_url() -> None:
             lambda: tessera.restore("b.db", url),
             lambda: tessera.doctor(url),
         ):
-            with pytest.raises(
-                InvalidRequest, match=r"open its file instead of a URL|run it on the service's machine"
-            ):
+            with pytest.raises(InvalidRequest, match=r"on the (store|service)'s machine"):
                 action()

@@ -35,11 +35,11 @@ def test_a_healthy_store_needs_no_action(dsn: str) -> None:
     ]
 
 
-def test_an_empty_or_unreachable_database_is_reported(dsn: str) -> None:
+def test_an_empty_or_unreachable_database_is_reported(dsn: str, closed_port: int) -> None:
     """Both are reported, and no store is created in the empty database."""
     assert "does not contain a store" in only(tessera.doctor(dsn)).says
     assert "does not contain a store" in only(tessera.doctor(dsn)).says
-    assert "cannot be reached" in only(tessera.doctor("postgresql://127.0.0.1:1/x")).says
+    assert "cannot be reached" in only(tessera.doctor(f"postgresql://127.0.0.1:{closed_port}/x")).says
 
 
 def test_overdue_work_is_reported(dsn: str) -> None:

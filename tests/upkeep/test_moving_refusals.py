@@ -65,7 +65,9 @@ def test_a_target_with_data_is_rejected(sample: SampleStore, dsn: str, tmp_path:
     assert back(dsn, sample.directory) == contents(sample.path)
 
 
-def test_invalid_locations_are_rejected(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
+def test_invalid_locations_are_rejected(
+    sample: SampleStore, unreachable_url: str, dsn: str, tmp_path: Path
+) -> None:
     """A missing file, another program's database and a service URL are rejected up front."""
     other = tmp_path / "theirs.db"
     sql(str(other), "create table theirs (a)")
@@ -74,7 +76,7 @@ def test_invalid_locations_are_rejected(sample: SampleStore, dsn: str, tmp_path:
     with pytest.raises(Unavailable, match="not a Tessera store"):
         tessera.migrate_store(str(other), dsn)
     with pytest.raises(InvalidRequest, match="the service's machine"):
-        tessera.migrate_store("http://localhost:1", dsn)
+        tessera.migrate_store(unreachable_url, dsn)
     with pytest.raises(InvalidRequest, match=r"directory .* does not exist"):
         tessera.migrate_store(dsn, str(tmp_path / "none" / "new.db"))
 

@@ -70,7 +70,7 @@ def test_leases_claimed_before_a_rollback_are_rejected(sample: SampleStore, post
             server.execute(f"drop database {older}_copy with (force)".encode())
 
 
-def test_the_command_reports_released_leases(sample: SampleStore) -> None:
+def test_the_command_reports_released_leases(sample: SampleStore, unreachable_url: str) -> None:
     """`tessera new-epoch` reports the released leases. A missing store and a service URL are rejected."""
     done = subprocess.run(
         [sys.executable, "-m", "tessera.cli.main", "new-epoch", "--store", sample.path],
@@ -82,4 +82,4 @@ def test_the_command_reports_released_leases(sample: SampleStore) -> None:
     with pytest.raises(NotFound):
         tessera.new_epoch(sample.path + "-none")
     with pytest.raises(InvalidRequest, match="the service's machine"):
-        tessera.new_epoch("http://localhost:1")
+        tessera.new_epoch(unreachable_url)

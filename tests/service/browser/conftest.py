@@ -13,14 +13,14 @@ import pytest
 from playwright.sync_api import Browser, BrowserContext, Page, sync_playwright
 
 from tests.service.browser.swarm import fill
-from tests.service.running import HOST, Running, serving
+from tests.service.running import HOST, RunningService, serving
 
 AXE = Path(__file__).parents[3] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
 WAIT_MS = 15_000
 
 
 @pytest.fixture(scope="module")
-def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
     """Serve a busy store for the module, and check afterwards that the log has no tracebacks."""
     directory = tmp_path_factory.mktemp("service")
     fill(directory / "store.db")
@@ -50,7 +50,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture
-def open_page(service: Running, browser: Browser) -> Iterator[Callable[..., Page]]:
+def open_page(service: RunningService, browser: Browser) -> Iterator[Callable[..., Page]]:
     """Open pages in separate browser contexts, and check afterwards that none logged a console error."""
     contexts: list[BrowserContext] = []
     console_errors: list[str] = []

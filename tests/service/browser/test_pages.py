@@ -14,7 +14,7 @@ from playwright.sync_api import Page, expect
 
 from tests.service.browser.conftest import WAIT_MS, sign_in, violations
 from tests.service.pages.ui_client import parked
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 OpenPage = Callable[..., Page]
 SCHEMA = {
@@ -37,7 +37,7 @@ VIEWPORTS: tuple[tuple[int, int, Literal["light", "dark"]], ...] = (
 
 
 @pytest.fixture(scope="module")
-def page_paths(service: Running) -> dict[str, str]:
+def page_paths(service: RunningService) -> dict[str, str]:
     """Return the paths of the pages to check, by name."""
     dead = service.get("/v1/task-search?state=dead&limit=1").json["tasks"][0]["task_id"]
     queue = service.queue("family")
@@ -74,7 +74,9 @@ def page_paths(service: Running) -> dict[str, str]:
     }
 
 
-def test_pages_are_accessible(service: Running, page_paths: dict[str, str], open_page: OpenPage) -> None:
+def test_pages_are_accessible(
+    service: RunningService, page_paths: dict[str, str], open_page: OpenPage
+) -> None:
     """No page has axe-core violations or horizontal overflow, on desktop or phone, in light or dark mode.
 
     Set TESSERA_PICTURES to a directory to save screenshots.
@@ -96,7 +98,7 @@ def test_pages_are_accessible(service: Running, page_paths: dict[str, str], open
     assert {name: wrong for name, wrong in found.items() if wrong} == {}
 
 
-def test_dead_tasks_can_be_inspected_and_requeued(service: Running, open_page: OpenPage) -> None:
+def test_dead_tasks_can_be_inspected_and_requeued(service: RunningService, open_page: OpenPage) -> None:
     """Five clicks inspect and requeue 21 dead tasks with three causes. One more undoes the last requeue."""
     page = open_page("/admin", viewport={"width": 390, "height": 844})
     sign_in(page, service.admin)
@@ -125,7 +127,7 @@ def test_dead_tasks_can_be_inspected_and_requeued(service: Running, open_page: O
     assert page.evaluate("() => window.stays")
 
 
-def test_tasks_can_be_found_and_cancelled_by_keyboard(service: Running, open_page: OpenPage) -> None:
+def test_tasks_can_be_found_and_cancelled_by_keyboard(service: RunningService, open_page: OpenPage) -> None:
     """Tasks can be found, selected and cancelled by keyboard. The selection survives a live refresh."""
     queue = service.queue("keyboard")
     tasks = [service.enqueue(queue, brief={"title": f"Xyzzy {n}"}) for n in range(3)]
@@ -156,7 +158,7 @@ def test_tasks_can_be_found_and_cancelled_by_keyboard(service: Running, open_pag
     assert service.get(f"/v1/tasks/{later}").json["state"] == "ready"
 
 
-def test_a_user_answers_a_parked_task(service: Running, open_page: OpenPage) -> None:
+def test_a_user_answers_a_parked_task(service: RunningService, open_page: OpenPage) -> None:
     """A user follows a link, signs in and answers. The worker's next lease contains the answer."""
     queue = service.queue("answer")
     task_id = parked(service, queue, "Shall we?", input_schema=SCHEMA)
@@ -180,7 +182,7 @@ def test_a_user_answers_a_parked_task(service: Running, open_page: OpenPage) -> 
     }
 
 
-def test_a_key_cannot_answer_a_task_it_parked(service: Running, open_page: OpenPage) -> None:
+def test_a_key_cannot_answer_a_task_it_parked(service: RunningService, open_page: OpenPage) -> None:
     """The key that parked a task cannot answer it."""
     queue = service.queue("own")
     key = service.key(queues=[queue])
@@ -193,7 +195,7 @@ def test_a_key_cannot_answer_a_task_it_parked(service: Running, open_page: OpenP
     expect(page.get_by_role("alert")).to_contain_text("may not resume it")
 
 
-def test_an_invalid_schedule_can_be_corrected(service: Running, open_page: OpenPage) -> None:
+def test_an_invalid_schedule_can_be_corrected(service: RunningService, open_page: OpenPage) -> None:
     """An invalid schedule shows the error and keeps the input."""
     page = open_page("/admin")
     sign_in(page, service.admin)
@@ -214,7 +216,7 @@ def test_an_invalid_schedule_can_be_corrected(service: Running, open_page: OpenP
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
-def test_an_invalid_limit_can_be_corrected(service: Running, open_page: OpenPage) -> None:
+def test_an_invalid_limit_can_be_corrected(service: RunningService, open_page: OpenPage) -> None:
     """An invalid limit shows the error and keeps the input."""
     page = open_page("/admin")
     sign_in(page, service.admin)
@@ -230,7 +232,7 @@ def test_an_invalid_limit_can_be_corrected(service: Running, open_page: OpenPage
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
-def test_a_forged_form_is_rejected(service: Running, open_page: OpenPage) -> None:
+def test_a_forged_form_is_rejected(service: RunningService, open_page: OpenPage) -> None:
     """Forms with a wrong CSRF token or from another origin are rejected."""
     queue = service.queue("forged")
     task_id = parked(service, queue)
@@ -252,7 +254,7 @@ def test_a_forged_form_is_rejected(service: Running, open_page: OpenPage) -> Non
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"
 
 
-def test_an_expired_key_ends_the_session(service: Running, open_page: OpenPage) -> None:
+def test_an_expired_key_ends_the_session(service: RunningService, open_page: OpenPage) -> None:
     """After the key expires, the next click shows the sign-in form with the reason."""
     page = open_page("/work")
     sign_in(page, service.key(name="short"))
@@ -265,7 +267,7 @@ def test_an_expired_key_ends_the_session(service: Running, open_page: OpenPage) 
     expect(page.get_by_role("alert")).to_contain_text("expired or been revoked")
 
 
-def test_html_is_escaped(service: Running, open_page: OpenPage) -> None:
+def test_html_is_escaped(service: RunningService, open_page: OpenPage) -> None:
     """HTML in a brief, reason or schema is shown as text and never runs or loads anything."""
     evil = "</textarea></pre><script>alert(1)</script><img src=/x onerror=alert(2)><svg onload=alert(3)>"
     schema = {"type": "object", "properties": {evil: {"enum": [evil], "description": evil}}}
@@ -282,7 +284,7 @@ def test_html_is_escaped(service: Running, open_page: OpenPage) -> None:
     assert [url for url in requests if url.endswith("/x")] == []
 
 
-def test_the_board_refreshes_in_place(service: Running, open_page: OpenPage) -> None:
+def test_the_board_refreshes_in_place(service: RunningService, open_page: OpenPage) -> None:
     """The board refreshes in place, keeps the focus, can be paused, and works without JavaScript."""
     queue = service.queue("alive")
     page = open_page("/board")

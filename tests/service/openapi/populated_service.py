@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 QUEUE, KIND = "review", "code"
 READY, LEASED = 80, 24
@@ -20,7 +20,7 @@ UNKNOWN = ("Bearer tessera_of_nobody", "Basic dXNlcjpwYXNz", "Bearer ", "")
 class PopulatedService:
     """The service, its existing values by field name, and its API keys by kind."""
 
-    service: Running
+    service: RunningService
     known: dict[str, list[Any]]
     keys: dict[str, list[str]]
 
@@ -34,7 +34,7 @@ def populated_service(directory: Path) -> Iterator[PopulatedService]:
         assert "Traceback" not in service.log.read_text()
 
 
-def _populate(service: Running) -> PopulatedService:
+def _populate(service: RunningService) -> PopulatedService:
     service.queue(QUEUE, max_attempts=1)
     worker = service.key(name="worker", queues=[QUEUE], kinds=[KIND])
     leased = [_leased(service, worker) for _ in range(LEASED)]
@@ -83,19 +83,21 @@ def _populate(service: Running) -> PopulatedService:
     return PopulatedService(service, known, keys)
 
 
-def _leased(service: Running, worker: str) -> str:
+def _leased(service: RunningService, worker: str) -> str:
     task_id = service.enqueue(QUEUE, kind=KIND)
     body = {"queue": QUEUE, "worker": "w"}
     assert service.post("/v1/tasks/claim", body, key=worker).json["task_id"] == task_id
     return task_id
 
 
-def _act(service: Running, key: str, operation: str, body: dict[str, Any], idempotency: str = "none") -> None:
+def _act(
+    service: RunningService, key: str, operation: str, body: dict[str, Any], idempotency: str = "none"
+) -> None:
     reply = service.post(f"/v1/tasks/{operation}", body, key=key, headers={"idempotency-key": idempotency})
     assert reply.status == 200, reply.body
 
 
-def _expired(service: Running) -> str:
+def _expired(service: RunningService) -> str:
     secret = service.key(name="expired")
     connection = sqlite3.connect(service.store)
     with connection:

@@ -25,7 +25,7 @@ from tessera.service.openapi.errors import http_errors
 from tessera.surface import SURFACE
 from tests.service.openapi.error_scan import raised_by
 from tests.service.operation_data import ROWS, OperationData, call_operation
-from tests.service.running import Reply, Running, serving
+from tests.service.running import Reply, RunningService, serving
 from tests.support.refusals import EVERY_VERB, REFUSALS
 
 OPERATIONS = {
@@ -36,7 +36,7 @@ OPERATIONS = {
 
 
 @pytest.fixture(scope="module")
-def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
     """Run a service for this module."""
     with serving(tmp_path_factory.mktemp("service")) as running:
         yield running
@@ -79,7 +79,7 @@ def test_every_operation_is_documented(name: str) -> None:
     assert not parameters & body
 
 
-def test_every_route_is_documented(service: Running) -> None:
+def test_every_route_is_documented(service: RunningService) -> None:
     """Every path in the service's source is a page or is documented, and every documented path is served."""
     paths = set()
     for module in pkgutil.walk_packages(tessera.service.__path__, "tessera.service."):
@@ -206,7 +206,7 @@ def assert_documented(name: str, reply: Reply) -> None:
 
 
 @pytest.mark.parametrize("name", ROWS)
-def test_every_response_matches_the_document(service: Running, name: str) -> None:
+def test_every_response_matches_the_document(service: RunningService, name: str) -> None:
     """A real response from each operation matches the document."""
     data, row = OperationData(service), ROWS[name]
     worker = row.needs.startswith("the key that claimed") or issubclass(row.ask, Claim)
@@ -216,7 +216,7 @@ def test_every_response_matches_the_document(service: Running, name: str) -> Non
     assert_documented(name, reply)
 
 
-def test_replayed_empty_and_partial_responses_match_the_document(service: Running) -> None:
+def test_replayed_empty_and_partial_responses_match_the_document(service: RunningService) -> None:
     """Replayed, empty and partial responses match the document."""
     data = OperationData(service)
     blob, key, task = data.blob(), data.object(), data.ready()
@@ -242,7 +242,7 @@ def test_replayed_empty_and_partial_responses_match_the_document(service: Runnin
         assert_documented(name, reply)
 
 
-def test_the_document_needs_no_key(service: Running) -> None:
+def test_the_document_needs_no_key(service: RunningService) -> None:
     """`/openapi.json` needs no key, matches the command's output, and is read-only."""
     reply = service.get("/openapi.json", key=None)
     assert reply.headers["content-type"] == "application/json"

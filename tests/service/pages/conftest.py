@@ -8,19 +8,19 @@ from itertools import count
 import pytest
 
 from tests.service.pages.ui_client import UiClient
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 _numbers = count(1)
 
 
 @pytest.fixture
-def queue(service: Running) -> str:
+def queue(service: RunningService) -> str:
     """Create a queue for one test."""
     return service.queue(f"q-{next(_numbers)}")
 
 
 @pytest.fixture
-def ui_client(service: Running) -> Iterator[Callable[..., UiClient]]:
+def ui_client(service: RunningService) -> Iterator[Callable[..., UiClient]]:
     """Create web UI clients, signed in if a key is given."""
     visitors: list[UiClient] = []
 

@@ -8,12 +8,12 @@ from typing import Any
 
 import tessera
 from tests.service.pages.ui_client import UiClient
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 UiClientFactory = Callable[..., UiClient]
 
 
-def submit(service: Running, lease: dict[str, Any], **fields: Any) -> None:
+def submit(service: RunningService, lease: dict[str, Any], **fields: Any) -> None:
     """Submit a result for a lease."""
     body = {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"], **fields}
     key = f"{lease['task_id']}-{lease['fencing_token']}"
@@ -21,14 +21,14 @@ def submit(service: Running, lease: dict[str, Any], **fields: Any) -> None:
     assert reply.status == 200, reply.body
 
 
-def fail(service: Running, queue: str, error: str, **fields: Any) -> str:
+def fail(service: RunningService, queue: str, error: str, **fields: Any) -> str:
     """Create a dead task with the given error, in a queue that allows one attempt."""
     task_id = service.enqueue(queue, **fields)
     submit(service, service.claim(queue).json, ok=False, error=error)
     return task_id
 
 
-def test_a_non_admin_key_is_read_only(service: Running, ui_client: UiClientFactory) -> None:
+def test_a_non_admin_key_is_read_only(service: RunningService, ui_client: UiClientFactory) -> None:
     """A key without the admin scope can read its queues' pages, sees no buttons, and cannot change
     anything.
     """
@@ -62,7 +62,7 @@ def test_a_non_admin_key_is_read_only(service: Running, ui_client: UiClientFacto
 
 
 def test_the_task_list_filters_and_paginates(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """The task list is newest first, filters and paginates. An invalid filter shows an error and is kept."""
     tasks = [service.enqueue(queue, kind=kind) for kind in ["l"] * 2 + ["k"] * 50]
@@ -90,7 +90,7 @@ def test_the_task_list_filters_and_paginates(
     ui.get("/admin/tasks?order=1", status=400)
 
 
-def test_dead_tasks_are_requeued_by_cause(service: Running, ui_client: UiClientFactory) -> None:
+def test_dead_tasks_are_requeued_by_cause(service: RunningService, ui_client: UiClientFactory) -> None:
     """The overview groups dead tasks by cause. Requeuing a group skips later failures and can be undone."""
     queue = service.queue("alike", max_attempts=1)
     for number in range(3):
@@ -119,7 +119,7 @@ def test_dead_tasks_are_requeued_by_cause(service: Running, ui_client: UiClientF
 
 
 def test_bulk_cancel_needs_a_selection_and_a_reason(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """Cancelling requires both a selection and a reason."""
     tasks = [service.enqueue(queue) for _ in range(3)]
@@ -149,7 +149,7 @@ def test_bulk_cancel_needs_a_selection_and_a_reason(
     assert states == ["not needed", "not needed", "all of it", "all of it"]
 
 
-def test_the_workers_and_costs_pages(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_the_workers_and_costs_pages(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """The workers page shows who holds which task. The costs page groups by queue, worker, model and day."""
     task_id = service.enqueue(queue, brief={"title": "Dig a well"})
     service.claim(queue, worker="digger")
@@ -170,7 +170,7 @@ def test_the_workers_and_costs_pages(service: Running, queue: str, ui_client: Ui
     ui.get("/admin/costs?within=ever", status=400)
 
 
-def test_a_key_sees_only_its_queues(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_a_key_sees_only_its_queues(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """Queues outside an admin key's grant appear on no page and in no graph."""
     other = service.queue(f"{queue}-hidden")
     secret = service.enqueue(other, kind="secret")
@@ -185,7 +185,7 @@ def test_a_key_sees_only_its_queues(service: Running, queue: str, ui_client: UiC
     assert "your API key cannot access" in page.text
 
 
-def test_the_task_page_shows_the_full_history(service: Running, ui_client: UiClientFactory) -> None:
+def test_the_task_page_shows_the_full_history(service: RunningService, ui_client: UiClientFactory) -> None:
     """A task's page shows every lease, event, input and result, and verifies the receipts."""
     queue = service.queue("story", backoff_base_seconds=0)
     task_id = service.enqueue(queue, brief={"chapter": 1})
@@ -219,7 +219,7 @@ def test_the_task_page_shows_the_full_history(service: Running, ui_client: UiCli
     assert "Leased by" not in text
 
 
-def test_a_receipt_mismatch_is_flagged(service: Running, ui_client: UiClientFactory) -> None:
+def test_a_receipt_mismatch_is_flagged(service: RunningService, ui_client: UiClientFactory) -> None:
     """A result altered directly in the database is flagged as not matching its receipt."""
     queue = service.queue("forged")
     task_id = service.enqueue(queue)
@@ -234,7 +234,7 @@ def test_a_receipt_mismatch_is_flagged(service: Running, ui_client: UiClientFact
     assert "receipt matches" not in text
 
 
-def test_related_tasks_are_drawn_as_a_graph(service: Running, ui_client: UiClientFactory) -> None:
+def test_related_tasks_are_drawn_as_a_graph(service: RunningService, ui_client: UiClientFactory) -> None:
     """The graph shows related tasks with states and links, and draws dependencies as dashed lines."""
     queue = service.queue("family")
     first = service.enqueue(queue, kind="first")
@@ -262,7 +262,7 @@ def test_related_tasks_are_drawn_as_a_graph(service: Running, ui_client: UiClien
     assert (lines.count("line"), lines.count("line depends")) == (2, 3)
 
 
-def test_a_task_can_be_cancelled(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_a_task_can_be_cancelled(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """Cancelling in the UI is recorded like an API call by the same key. A finished task gives 409."""
     task_id = service.enqueue(queue)
     ui = ui_client(service.admin, "/admin")
@@ -276,7 +276,7 @@ def test_a_task_can_be_cancelled(service: Running, queue: str, ui_client: UiClie
     ui.post(action, {**form, "reason": "again"}, status=409)
 
 
-def test_a_dead_task_can_be_requeued(service: Running, ui_client: UiClientFactory) -> None:
+def test_a_dead_task_can_be_requeued(service: RunningService, ui_client: UiClientFactory) -> None:
     """Requeuing a dead task redirects to its successor. An unfinished task gives 409."""
     queue = service.queue("dying", max_attempts=1)
     task_id = service.enqueue(queue, brief={"try": "again"})
@@ -293,7 +293,9 @@ def test_a_dead_task_can_be_requeued(service: Running, ui_client: UiClientFactor
     assert task_id[-12:] in ui.get(location).text
 
 
-def test_a_queue_can_be_paused_and_resumed(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_a_queue_can_be_paused_and_resumed(
+    service: RunningService, queue: str, ui_client: UiClientFactory
+) -> None:
     """A queue paused in the UI grants no leases until it is resumed, and the board shows the pause."""
     service.enqueue(queue)
     ui = ui_client(service.admin, "/admin")
@@ -305,7 +307,7 @@ def test_a_queue_can_be_paused_and_resumed(service: Running, queue: str, ui_clie
     assert service.claim(queue).status == 200
 
 
-def test_a_key_can_be_revoked(service: Running, ui_client: UiClientFactory) -> None:
+def test_a_key_can_be_revoked(service: RunningService, ui_client: UiClientFactory) -> None:
     """Revoking a key takes effect immediately. The list shows that, and never shows a secret."""
     issued = service.post("/v1/admin/keys", {"name": "<b>gone</b>"}).json
     ui = ui_client(service.admin, "/admin")
@@ -318,7 +320,7 @@ def test_a_key_can_be_revoked(service: Running, ui_client: UiClientFactory) -> N
     assert issued["key"] not in text
 
 
-def test_the_key_list_paginates(own_service: Running) -> None:
+def test_the_key_list_paginates(own_service: RunningService) -> None:
     """The key list paginates after 100 keys, and revoking a key returns to the same page."""
     issued = [
         own_service.post("/v1/admin/keys", {"name": f"key {n}"}).json["grant"]["key_id"] for n in range(101)
@@ -337,7 +339,9 @@ def test_the_key_list_paginates(own_service: Running) -> None:
     ui.close()
 
 
-def test_actions_require_a_csrf_token(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_actions_require_a_csrf_token(
+    service: RunningService, queue: str, ui_client: UiClientFactory
+) -> None:
     """Every admin action without a CSRF token gives 403 and changes nothing."""
     task_id = service.enqueue(queue)
     ui = ui_client(service.admin, "/admin")
@@ -357,7 +361,7 @@ def test_actions_require_a_csrf_token(service: Running, queue: str, ui_client: U
     assert service.claim(queue).json["task_id"] == task_id
 
 
-def test_limits_can_be_managed(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_limits_can_be_managed(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """An admin can limit a resource, see its use, pause it and remove the limit."""
     for _ in range(3):
         service.enqueue(queue, uses=["account:a"])
@@ -378,7 +382,7 @@ def test_limits_can_be_managed(service: Running, queue: str, ui_client: UiClient
     ui.post(path, {"form": "x", "at_once": "1"}, status=403)
 
 
-def test_schedules_can_be_managed(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_schedules_can_be_managed(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """An admin can define, pause, run and remove a schedule."""
     ui = ui_client(service.admin, "/admin")
     fields = {
@@ -402,7 +406,7 @@ def test_schedules_can_be_managed(service: Running, queue: str, ui_client: UiCli
 
 
 def test_a_retention_period_is_previewed_and_set(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """A retention period is previewed, then set, and can be removed."""
     service.enqueue(queue)
@@ -419,7 +423,7 @@ def test_a_retention_period_is_previewed_and_set(
 
 
 def test_the_queue_page_sets_instructions_and_notes(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """A queue's page sets instructions and notes, which the next lease includes, and pauses the queue."""
     service.enqueue(queue)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import tessera
 from tests.service.pages.ui_client import Page, UiClient
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 UiClientFactory = Callable[..., UiClient]
 QUEUES = 200
@@ -23,7 +23,7 @@ def cells(page: str, queue: str) -> list[str]:
     return re.findall(r"<td>(.*?)</td>", row[1], re.DOTALL)
 
 
-def test_the_board_matches_the_counts(own_service: Running) -> None:
+def test_the_board_matches_the_counts(own_service: RunningService) -> None:
     """Without a key, the board shows each queue's counts, oldest ready task and expired leases."""
     queue = own_service.queue("q", max_attempts=1)
     for _ in range(9):
@@ -83,7 +83,7 @@ def test_charts_cover_the_last_hour(tmp_path: Path) -> None:
     assert [given for given in later.named("path") if given.get("class") == "bars" and given.get("d")]
 
 
-def test_a_board_with_200_queues_is_small(own_service: Running) -> None:
+def test_a_board_with_200_queues_is_small(own_service: RunningService) -> None:
     """With 200 busy queues, the gzipped board is under 50 KiB and has the same content as the plain one."""
     for number in range(QUEUES):
         own_service.queue(f"a-queue-with-a-longer-name-{number}")
@@ -111,7 +111,7 @@ def test_the_board_refreshes_automatically(ui_client: UiClientFactory) -> None:
     assert ui_client().http.get("/board?sort=1").status_code == 400
 
 
-def test_concurrent_requests_share_one_rendering(service: Running, ui_client: UiClientFactory) -> None:
+def test_concurrent_requests_share_one_rendering(service: RunningService, ui_client: UiClientFactory) -> None:
     """Requests within one second share one rendering."""
     ui = ui_client()
     texts = [ui.http.get("/board").text for _ in range(20)]
@@ -119,7 +119,7 @@ def test_concurrent_requests_share_one_rendering(service: Running, ui_client: Ui
     assert len(set(texts)) <= 3
 
 
-def test_the_board_reveals_no_task_content(own_service: Running) -> None:
+def test_the_board_reveals_no_task_content(own_service: RunningService) -> None:
     """The board reveals no briefs, workers, task ids or keys."""
     own_service.queue("q")
     task_id = own_service.enqueue("q", brief={"word": "xyzzy"}, kind="a-kind")

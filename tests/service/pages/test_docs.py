@@ -13,7 +13,7 @@ import pytest
 from tessera.service.openapi.document import document
 from tessera.service.pages.api_docs import curl
 from tests.service.pages.ui_client import UiClient
-from tests.service.running import HOST, Running
+from tests.service.running import HOST, RunningService
 
 UiClientFactory = Callable[..., UiClient]
 OPERATIONS = {
@@ -23,7 +23,7 @@ OPERATIONS = {
 }
 
 
-def articles(service: Running, path: str) -> dict[str, str]:
+def articles(service: RunningService, path: str) -> dict[str, str]:
     """Return a page's articles by the name of their operation or model."""
     text = service.get(path, key=None).body.decode()
     found = re.findall(r'<article [^>]*aria-labelledby="([\w-]+)">(.*?)</article>', text, re.DOTALL)
@@ -31,7 +31,7 @@ def articles(service: Running, path: str) -> dict[str, str]:
 
 
 @pytest.fixture(scope="module")
-def parts(service: Running) -> dict[str, str]:
+def parts(service: RunningService) -> dict[str, str]:
     """Return the HTML of each operation."""
     return articles(service, "/docs")
 
@@ -53,7 +53,7 @@ def test_every_operation_is_shown(parts: dict[str, str], name: str) -> None:
         assert "-d '" in shown
 
 
-def test_every_model_is_shown(service: Running, parts: dict[str, str]) -> None:
+def test_every_model_is_shown(service: RunningService, parts: dict[str, str]) -> None:
     """The models page lists every schema with its fields, and all links to models resolve."""
     models = articles(service, "/docs/models")
     for name, schema in document()["components"]["schemas"].items():
@@ -65,7 +65,7 @@ def test_every_model_is_shown(service: Running, parts: dict[str, str]) -> None:
     assert {"Lease", "Child", "Problem", "Outcome"} <= linked
 
 
-def test_the_contents_link_to_every_operation(service: Running, parts: dict[str, str]) -> None:
+def test_the_contents_link_to_every_operation(service: RunningService, parts: dict[str, str]) -> None:
     """The table of contents links to every operation."""
     text = service.get("/docs", key=None).body.decode()
     (contents,) = re.findall(r'<nav aria-label="Operations".*?</nav>', text, re.DOTALL)
@@ -83,12 +83,12 @@ def test_the_gzipped_page_is_small(ui_client: UiClientFactory, path: str) -> Non
     assert len(packed) < 50 << 10
 
 
-def test_unknown_query_parameters_are_rejected(service: Running) -> None:
+def test_unknown_query_parameters_are_rejected(service: RunningService) -> None:
     """Unknown query parameters are rejected."""
     assert service.get("/docs?x=1", key=None).status == 400
 
 
-def test_curl_examples_are_valid(service: Running) -> None:
+def test_curl_examples_are_valid(service: RunningService) -> None:
     """Every curl example is a well-formed, authenticated request to a real route."""
     service.queue("review")
     lines = [

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.service.pages.ui_client import Page, UiClient, parked
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 UiClientFactory = Callable[..., UiClient]
 PAGES = (
@@ -28,7 +28,7 @@ PAGES = (
 @pytest.mark.parametrize("signed_in", [True, False])
 @pytest.mark.parametrize("path", PAGES)
 def test_pages_have_security_headers(
-    service: Running, ui_client: UiClientFactory, path: str, signed_in: bool
+    service: RunningService, ui_client: UiClientFactory, path: str, signed_in: bool
 ) -> None:
     """Every page, including errors, forbids external content, framing, sniffing, referrers and caching."""
     response = ui_client(service.admin if signed_in else None).http.get(path)
@@ -45,7 +45,7 @@ def test_pages_have_security_headers(
 
 @pytest.mark.parametrize("path", PAGES)
 def test_pages_have_no_inline_or_external_code(
-    service: Running, ui_client: UiClientFactory, path: str
+    service: RunningService, ui_client: UiClientFactory, path: str
 ) -> None:
     """No page has inline scripts, styles or event handlers, or loads anything from another origin."""
     response = ui_client(service.admin).http.get(path)
@@ -63,7 +63,7 @@ def test_pages_have_no_inline_or_external_code(
         assert ui_client().http.get(address).status_code == 200
 
 
-def test_html_in_a_brief_is_escaped(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_html_in_a_brief_is_escaped(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """Text from workers is shown verbatim and never adds an element to a page."""
     evil = "</pre></textarea><script>alert(1)</script><img src=x onerror=alert(1)>\"'><a href=javascript:1>"
     schema = {"type": "object", "properties": {evil: {"enum": [evil], "title": evil, "description": evil}}}
@@ -125,7 +125,7 @@ def test_unsupported_methods_are_rejected(ui_client: UiClientFactory) -> None:
     assert ui.http.head("/board").content == b""
 
 
-def test_a_key_in_the_url_is_rejected(service: Running, ui_client: UiClientFactory) -> None:
+def test_a_key_in_the_url_is_rejected(service: RunningService, ui_client: UiClientFactory) -> None:
     """An API key in the query string gives 401 and is not echoed."""
     for path in ("/board", "/work", "/admin/tasks"):
         response = ui_client(service.admin).http.get(f"{path}?queue={service.admin}")

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from tessera.core.limits import TASKS_SCANNED_MAX
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 
-def test_an_old_task_is_found_counted_and_can_be_changed(service: Running, queue: str, ui_client) -> None:
+def test_an_old_task_is_found_counted_and_can_be_changed(
+    service: RunningService, queue: str, ui_client
+) -> None:
     service.enqueue(queue, task_id="old", priority=9)
     batch = {"tasks": [{"queue": queue, "kind": "k", "brief": {}}] * 1_000}
     for _ in range(TASKS_SCANNED_MAX // 1_000 + 1):

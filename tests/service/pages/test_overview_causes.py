@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from tests.service.pages.test_admin import UiClientFactory, fail
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 
-def test_at_most_five_causes_precede_the_questions(service: Running, ui_client: UiClientFactory) -> None:
+def test_at_most_five_causes_precede_the_questions(
+    service: RunningService, ui_client: UiClientFactory
+) -> None:
     """Failures that differ in a request id are one row. Smaller causes follow below, with their buttons."""
     queue = service.queue("causes", max_attempts=1)
     for request in ("0TY7gV12kX5jTUgeXS7V", "pQhRzwLmNbVcXsAdFgHj", "9Kd2LqPz8RtYw4MnBvCx"):

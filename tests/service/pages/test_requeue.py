@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.service.pages.test_admin import fail, submit
-from tests.service.running import Aside
+from tests.service.running import BackgroundCall
 
 
 def test_requeue_with_downstream_tasks(service, ui_client):
@@ -17,7 +17,7 @@ def test_requeue_with_downstream_tasks(service, ui_client):
     token = ui.get("/admin").form("/admin/sign-out")
     ui.post(f"/admin/tasks/{part}/requeue", {**token, "downstream": "1"})
 
-    waiting = Aside(service.get, f"/v1/tasks/{total}?follow=true&wait=20")
+    waiting = BackgroundCall(service.get, f"/v1/tasks/{total}?follow=true&wait=20")
     submit(service, service.claim(queue).json, output=42)
     lease = service.claim(queue).json
     assert [dependency["output"] for dependency in lease["dependencies"]] == [42]

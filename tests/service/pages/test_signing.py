@@ -14,7 +14,7 @@ from tessera.core.limits import SESSION_SECONDS, SESSIONS_PER_KEY_MAX, WRONG_KEY
 from tessera.service.pages.sessions import Sessions
 from tessera.testing import World
 from tests.service.pages.ui_client import UiClient, parked
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 
 UiClientFactory = Callable[..., UiClient]
 PROTECTED_PATHS = ("/work", "/work/tasks/t", "/admin", "/admin/tasks", "/admin/tasks/t", "/admin/keys")
@@ -40,7 +40,7 @@ def test_actions_require_a_session(ui_client: UiClientFactory, path: str) -> Non
     assert "nothing was changed" in response.text
 
 
-def test_the_session_cookie_is_protected(service: Running, ui_client: UiClientFactory) -> None:
+def test_the_session_cookie_is_protected(service: RunningService, ui_client: UiClientFactory) -> None:
     """The session cookie is HttpOnly, SameSite=Strict, lasts eight hours and does not contain the key."""
     ui = ui_client()
     response = ui.sign_in(service.admin)
@@ -65,7 +65,7 @@ def test_cookies_are_secure_behind_an_edge_proxy(tmp_path: Path) -> None:
 
 
 def test_sessions_and_bearer_keys_are_not_interchangeable(
-    service: Running, ui_client: UiClientFactory
+    service: RunningService, ui_client: UiClientFactory
 ) -> None:
     """A session cookie is not valid for the API, and an `Authorization` header is not valid for the UI."""
     ui = ui_client(service.admin)
@@ -76,7 +76,7 @@ def test_sessions_and_bearer_keys_are_not_interchangeable(
     assert service.get("/admin").status == 401
 
 
-def test_an_invalid_key_is_rejected_and_throttled(own_service: Running) -> None:
+def test_an_invalid_key_is_rejected_and_throttled(own_service: RunningService) -> None:
     """An invalid key gives 401, and many give 429. A valid key is still accepted."""
     ui = UiClient(own_service)
     form = ui.get("/work", status=401).form("/work/sign-in")
@@ -90,7 +90,9 @@ def test_an_invalid_key_is_rejected_and_throttled(own_service: Running) -> None:
     ui.close()
 
 
-def test_signing_in_returns_to_the_requested_page(service: Running, ui_client: UiClientFactory) -> None:
+def test_signing_in_returns_to_the_requested_page(
+    service: RunningService, ui_client: UiClientFactory
+) -> None:
     """Signing in returns to the requested page, and never redirects to another site."""
     ui = ui_client()
     form = ui.get("/work/tasks/some%20task", status=401).form("/work/sign-in")
@@ -103,7 +105,7 @@ def test_signing_in_returns_to_the_requested_page(service: Running, ui_client: U
         assert location.headers["location"] == "/work"
 
 
-def test_forms_require_a_csrf_token(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_forms_require_a_csrf_token(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """A missing or wrong CSRF token, or a cross-site request, gives 403. This also applies to signing in."""
     task_id = parked(service, queue)
     ui, other = ui_client(service.admin), ui_client(service.admin)
@@ -121,7 +123,7 @@ def test_forms_require_a_csrf_token(service: Running, queue: str, ui_client: UiC
     ui.post(path, {**form, "input": "yes"}, **{"sec-fetch-site": "same-origin"})
 
 
-def test_signing_out_ends_the_session(service: Running, ui_client: UiClientFactory) -> None:
+def test_signing_out_ends_the_session(service: RunningService, ui_client: UiClientFactory) -> None:
     """The old cookie is invalid after signing out."""
     ui = ui_client(service.admin)
     kept = dict(ui.http.cookies)
@@ -132,7 +134,9 @@ def test_signing_out_ends_the_session(service: Running, ui_client: UiClientFacto
     ui.get("/work", status=401)
 
 
-def test_a_revoked_key_ends_its_sessions(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_a_revoked_key_ends_its_sessions(
+    service: RunningService, queue: str, ui_client: UiClientFactory
+) -> None:
     """A key revoked by another process fails on the next read or write."""
     task_id = parked(service, queue)
     path = f"/work/tasks/{task_id}"
@@ -148,7 +152,7 @@ def test_a_revoked_key_ends_its_sessions(service: Running, queue: str, ui_client
     assert reader.http.get("/work").status_code == 401
 
 
-def test_an_expired_key_ends_its_sessions(service: Running, ui_client: UiClientFactory) -> None:
+def test_an_expired_key_ends_its_sessions(service: RunningService, ui_client: UiClientFactory) -> None:
     """An expired key ends its session and cannot sign in again."""
     key = service.key(name="until now")
     ui = ui_client(key)

@@ -7,7 +7,7 @@ import re
 from tessera.service.pages.templates_rendering import plural
 from tests.service.pages.test_admin import UiClientFactory, fail
 from tests.service.pages.ui_client import Page, parked
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 
 def text_of(page: Page) -> str:
@@ -20,7 +20,7 @@ def test_plurals() -> None:
     assert [plural(count, "task") for count in (0, 1, 2_000)] == ["0 tasks", "1 task", "2,000 tasks"]
 
 
-def test_the_badge_is_the_sum_of_the_sections(service: Running, ui_client: UiClientFactory) -> None:
+def test_the_badge_is_the_sum_of_the_sections(service: RunningService, ui_client: UiClientFactory) -> None:
     """Three dead tasks with one cause and one question make four, in the badge and in the title."""
     queue = service.queue("badge", max_attempts=1)
     for _ in range(3):
@@ -35,7 +35,7 @@ def test_the_badge_is_the_sum_of_the_sections(service: Running, ui_client: UiCli
     assert re.search(r"\b1 queue<", html)
 
 
-def test_dead_tasks_are_called_dead(service: Running, ui_client: UiClientFactory) -> None:
+def test_dead_tasks_are_called_dead(service: RunningService, ui_client: UiClientFactory) -> None:
     """The state is `dead` everywhere and is explained as "failed for good". Only attempts are `failed`."""
     queue = service.queue("terms", max_attempts=1)
     task_id = fail(service, queue, "boom")
@@ -50,7 +50,9 @@ def test_dead_tasks_are_called_dead(service: Running, ui_client: UiClientFactory
     assert "1 (1 failed)" in task
 
 
-def test_a_new_task_has_no_empty_sections(service: Running, ui_client: UiClientFactory, queue: str) -> None:
+def test_a_new_task_has_no_empty_sections(
+    service: RunningService, ui_client: UiClientFactory, queue: str
+) -> None:
     """Sections without content are omitted. An admin still sees the form for notes."""
     path = f"/admin/tasks/{service.enqueue(queue)}"
     reader = ui_client(service.key(queues=[queue]), "/admin")
@@ -66,7 +68,9 @@ def test_a_new_task_has_no_empty_sections(service: Running, ui_client: UiClientF
     assert "Pause updates" in text
 
 
-def test_a_running_task_shows_a_duration(service: Running, ui_client: UiClientFactory, queue: str) -> None:
+def test_a_running_task_shows_a_duration(
+    service: RunningService, ui_client: UiClientFactory, queue: str
+) -> None:
     """A lease has been held "for 3 s", not "since just now"."""
     task_id = service.enqueue(queue)
     service.claim(queue)
@@ -78,7 +82,7 @@ def test_a_running_task_shows_a_duration(service: Running, ui_client: UiClientFa
         assert "since" not in text
 
 
-def test_a_mistyped_queue_gets_a_suggestion(service: Running, ui_client: UiClientFactory) -> None:
+def test_a_mistyped_queue_gets_a_suggestion(service: RunningService, ui_client: UiClientFactory) -> None:
     """The task list and the queue pages suggest a similar name, as the CLI does."""
     service.queue("invoices")
     ui = ui_client(service.key(scopes=["admin"]), "/admin")
@@ -88,7 +92,7 @@ def test_a_mistyped_queue_gets_a_suggestion(service: Running, ui_client: UiClien
     assert "did you mean" not in ui.get("/admin/tasks?queue=zzzzzzzz", 404).text
 
 
-def test_inaccessible_queues_are_not_suggested(service: Running, ui_client: UiClientFactory) -> None:
+def test_inaccessible_queues_are_not_suggested(service: RunningService, ui_client: UiClientFactory) -> None:
     """A suggestion does not reveal a queue that the key cannot access."""
     service.queue("payrolls")
     ui = ui_client(service.key(queues=["payroll"]), "/admin")

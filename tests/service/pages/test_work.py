@@ -9,7 +9,7 @@ import pytest
 
 from conformance.receipts import receipt as receipt_of
 from tests.service.pages.ui_client import Page, UiClient, parked
-from tests.service.running import Running
+from tests.service.running import RunningService
 
 UiClientFactory = Callable[..., UiClient]
 SCHEMA = {
@@ -32,7 +32,7 @@ def field(page: Page, label: str) -> str:
     return f"field-{properties.index(label)}"
 
 
-def answer(service: Running, task_id: str) -> Any:
+def answer(service: RunningService, task_id: str) -> Any:
     """Return the answer as it appears on the task's next lease."""
     state = service.get(f"/v1/tasks/{task_id}").json
     assert state["state"] == "ready"
@@ -41,7 +41,9 @@ def answer(service: Running, task_id: str) -> Any:
     return lease["inputs"][-1]["input"]
 
 
-def test_a_parked_task_shows_its_reason(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_a_parked_task_shows_its_reason(
+    service: RunningService, queue: str, ui_client: UiClientFactory
+) -> None:
     """The pages show the reason, brief, time left, parking key's name and earlier answers, but not the
     key.
     """
@@ -66,7 +68,7 @@ def test_a_parked_task_shows_its_reason(service: Running, queue: str, ui_client:
 
 
 def test_a_text_answer_is_stored_as_a_string(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """A text answer becomes a JSON string with its line breaks, and the page confirms it."""
     task_id = parked(service, queue)
@@ -79,7 +81,9 @@ def test_a_text_answer_is_stored_as_a_string(
     assert answer(service, task_id) == "yes,\nbut 'gently'"
 
 
-def test_a_json_answer_is_stored_as_given(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_a_json_answer_is_stored_as_given(
+    service: RunningService, queue: str, ui_client: UiClientFactory
+) -> None:
     """A JSON answer is used as is. Invalid JSON gives 400, changes nothing and stays in the form."""
     task_id = parked(service, queue)
     ui = ui_client(service.admin)
@@ -92,7 +96,7 @@ def test_a_json_answer_is_stored_as_given(service: Running, queue: str, ui_clien
     assert answer(service, task_id) == {"a": [1, None]}
 
 
-def test_a_schema_produces_a_form(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_a_schema_produces_a_form(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:
     """A schema produces one field per property. Filled fields become the input; empty ones are omitted."""
     task_id = parked(service, queue, input_schema=SCHEMA)
     ui = ui_client(service.admin)
@@ -127,7 +131,7 @@ def test_a_schema_produces_a_form(service: Running, queue: str, ui_client: UiCli
     ],
 )
 def test_an_invalid_form_keeps_the_task_parked(
-    service: Running, queue: str, ui_client: UiClientFactory, label: str, value: str, expected: str
+    service: RunningService, queue: str, ui_client: UiClientFactory, label: str, value: str, expected: str
 ) -> None:
     """An invalid value gives 400 and names the field. The task stays parked and the input is kept."""
     task_id = parked(service, queue, input_schema=SCHEMA)
@@ -143,7 +147,7 @@ def test_an_invalid_form_keeps_the_task_parked(
 
 
 def test_a_key_cannot_answer_a_task_it_parked(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """The key that parked a task does not see it in the list and cannot answer it."""
     key = service.key(name="its own")
@@ -162,7 +166,7 @@ def test_a_key_cannot_answer_a_task_it_parked(
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"
 
 
-def test_the_list_is_limited_to_the_keys_grant(service: Running, ui_client: UiClientFactory) -> None:
+def test_the_list_is_limited_to_the_keys_grant(service: RunningService, ui_client: UiClientFactory) -> None:
     """The list is limited to the key's queues, kinds and effect classes. `write-repo` needs an admin key."""
     queues = [service.queue(f"rights-{name}") for name in ("a", "b")]
     tasks = {
@@ -190,7 +194,7 @@ def test_the_list_is_limited_to_the_keys_grant(service: Running, ui_client: UiCl
 
 
 def test_a_parked_task_is_answered_only_once(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """A form that is submitted twice or belongs to an earlier park gives 409 and changes nothing."""
     task_id = parked(service, queue)
@@ -209,7 +213,9 @@ def test_a_parked_task_is_answered_only_once(
     assert service.get(f"/v1/tasks/{task_id}").json["parks"] == 2
 
 
-def test_an_answer_is_recorded_with_its_key(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_an_answer_is_recorded_with_its_key(
+    service: RunningService, queue: str, ui_client: UiClientFactory
+) -> None:
     """An answer from the UI is logged like an API call by the same key, and the result's receipt verifies."""
     issued = service.post("/v1/admin/keys", {"name": "answerer", "queues": [queue]}).json
     task_id = parked(service, queue)
@@ -225,7 +231,9 @@ def test_an_answer_is_recorded_with_its_key(service: Running, queue: str, ui_cli
     assert receipt["sha256"] == receipt_of(task_id, lease["fencing_token"], True, lease["inputs"], None)
 
 
-def test_an_answer_cannot_contain_the_key(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_an_answer_cannot_contain_the_key(
+    service: RunningService, queue: str, ui_client: UiClientFactory
+) -> None:
     """An answer that contains the signed-in key is rejected, because it would be stored and shown."""
     task_id = parked(service, queue)
     ui = ui_client(service.admin)
@@ -237,7 +245,9 @@ def test_an_answer_cannot_contain_the_key(service: Running, queue: str, ui_clien
     ui.send(path, path, input="use tessera_another-key-that-is-nobody's")
 
 
-def test_a_malformed_form_is_rejected(service: Running, queue: str, ui_client: UiClientFactory) -> None:
+def test_a_malformed_form_is_rejected(
+    service: RunningService, queue: str, ui_client: UiClientFactory
+) -> None:
     """A body that is not a form or has no park number is rejected."""
     task_id = parked(service, queue)
     ui = ui_client(service.admin)
@@ -256,7 +266,7 @@ def test_a_malformed_form_is_rejected(service: Running, queue: str, ui_client: U
 
 
 def test_only_accessible_parked_tasks_can_be_answered(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """A missing task gives 404, one that is not parked 409, and one in another queue 403."""
     ui = ui_client(service.key(queues=[queue]))
@@ -269,7 +279,7 @@ def test_only_accessible_parked_tasks_can_be_answered(
 
 
 def test_a_non_blocking_question_can_be_answered(
-    service: Running, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
     """A non-blocking question is listed, can be answered once, and the answer reaches the worker's lease."""
     task_id, key = service.enqueue(queue), service.key(queues=[queue])

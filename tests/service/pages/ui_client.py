@@ -7,7 +7,7 @@ from typing import Any
 
 import httpx
 
-from tests.service.running import HOST, Running
+from tests.service.running import HOST, RunningService
 
 
 class Page(HTMLParser):
@@ -47,7 +47,7 @@ class Page(HTMLParser):
 class UiClient:
     """A web UI client with its own cookies."""
 
-    def __init__(self, service: Running) -> None:
+    def __init__(self, service: RunningService) -> None:
         self._service = service
         hooks = {"response": [self._keep_cookies]}
         self.http = httpx.Client(base_url=f"http://{HOST}:{service.port}", timeout=40, event_hooks=hooks)
@@ -82,7 +82,7 @@ class UiClient:
         return self.post(action, {**self.get(page).form(action), **filled}, status)
 
 
-def parked(service: Running, queue: str, reason: str = "may I?", **extra: Any) -> str:
+def parked(service: RunningService, queue: str, reason: str = "may I?", **extra: Any) -> str:
     """Enqueue a task, park it with a separate key, and return its id."""
     schema, within = extra.pop("input_schema", None), extra.pop("resume_within", None)
     key = extra.pop("key", None) or service.key(

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tests.service.running import Running, serving
+from tests.service.running import RunningService, serving
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Script, park, split, work
@@ -24,7 +24,7 @@ ONE_SHOT = {
 class McpAgent:
     """An agent program with the MCP tools of a new service installed."""
 
-    def __init__(self, service: Running, home: Home, model: Model, program: str) -> None:
+    def __init__(self, service: RunningService, home: Home, model: Model, program: str) -> None:
         self.service, self.home, self.model, self.program = service, home, model, program
         self.queue = service.queue("review")
         self.key = service.key(name=program, queues=[self.queue])

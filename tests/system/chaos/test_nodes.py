@@ -17,7 +17,7 @@ from tessera.library import Tessera
 from tessera.queue.models import Lease, Receipt
 from tessera.storage.postgres.connection import ENGINE
 from tessera.testing_postgres import database
-from tests.service.running import Aside
+from tests.service.running import BackgroundCall
 from tests.system.chaos.faults import TERMINATE_BACKENDS
 from tests.system.chaos.nodes import Node
 from tests.system.race.concurrency import run_concurrently, run_in_threads
@@ -63,7 +63,7 @@ def test_n06_postgres_waiting_claims_are_notified(nodes: list[Tessera]) -> None:
     """N06: a claim waiting at one node gets a task enqueued at the other before its next poll."""
     nodes[0].define_queue("notified", **LONG_LEASE)
     for _ in range(3):
-        waiting = Aside(nodes[1].claim, "notified", "w", wait_seconds=20)
+        waiting = BackgroundCall(nodes[1].claim, "notified", "w", wait_seconds=20)
         nodes[1].counts()  # give the waiting claim time to arrive
         start = monotonic()
         task_id = nodes[0].enqueue(queue="notified", kind="k", brief={})
@@ -160,7 +160,7 @@ def test_n10_postgres_terminated_connections_cause_no_errors(nodes: list[Tessera
     nodes[0].define_queue("ended", **LONG_LEASE)
     with psycopg.connect(shared, autocommit=True) as connection:
         for _ in range(3):
-            waiting = Aside(nodes[1].claim, "ended", "w", wait_seconds=20)
+            waiting = BackgroundCall(nodes[1].claim, "ended", "w", wait_seconds=20)
             for node in nodes:
                 node.counts()
             ended = connection.execute(f"{TERMINATE_BACKENDS} and datname = current_database()").fetchone()
@@ -199,9 +199,9 @@ def test_n11_postgres_locked_overdue_tasks_do_not_block_claims(nodes: list[Tesse
             pass
         for node in nodes:
             task_id = node.enqueue(queue="held", kind="k", brief={})
-            lease = Aside(node.claim, "held", "w").result(5)
+            lease = BackgroundCall(node.claim, "held", "w").result(5)
             assert lease.task_id == task_id
-            assert Aside(node.reap).result(5) >= 0
+            assert BackgroundCall(node.reap).result(5) >= 0
         holder.rollback()
     lease = nodes[1].claim("held", "w", wait_seconds=5)
     assert lease is not None
@@ -239,7 +239,7 @@ def test_n13_postgres_waiting_claim_gets_unlocked_task(nodes: list[Tessera], sha
     task_id = nodes[0].enqueue(queue="let-go", kind="k", brief={})
     with psycopg.connect(shared, application_name="somebody else") as holder:
         holder.execute("select 1 from tasks where task_id = %s for update", (task_id,))
-        waiting = Aside(nodes[1].claim, "let-go", "w", wait_seconds=30)
+        waiting = BackgroundCall(nodes[1].claim, "let-go", "w", wait_seconds=30)
         assert nodes[0].claim("let-go", "w") is None
         holder.rollback()
     assert waiting.result(4).task_id == task_id

@@ -17,8 +17,8 @@ import pytest
 
 from conformance.service.paths import LOOKS, WRITES
 from tessera.core.limits import BLOB_BYTES_MAX
-from tests.service.running import HOST, Aside, Running, serving
-from tests.service.test_streams import Follower, last_seq
+from tests.service.running import HOST, BackgroundCall, RunningService, serving
+from tests.service.test_streams import StreamClient, last_seq
 from tests.system.cloudflare.workers import ROOT, Worker, Workers
 
 SECRET = "the secret of the edge"
@@ -42,7 +42,7 @@ class Echo(BaseHTTPRequestHandler):
 
 
 @pytest.fixture(scope="module")
-def services(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Running]]:
+def services(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[RunningService]]:
     """The service accessed directly, the service through its edge, and the echo origin through an edge."""
     directory = ROOT / "deploy" / "cloudflare" / "edge"
     with (
@@ -67,12 +67,12 @@ def services(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Running]
 
 
 @pytest.fixture
-def edge(services: list[Running]) -> Running:
+def edge(services: list[RunningService]) -> RunningService:
     """The service, accessed through its edge."""
     return services[1]
 
 
-def test_the_service_is_reachable_only_through_its_edge(services: list[Running]) -> None:
+def test_the_service_is_reachable_only_through_its_edge(services: list[RunningService]) -> None:
     """Direct requests get 403 on every path except health checks, even with a key. None does through the
     edge.
     """
@@ -87,7 +87,7 @@ def test_the_service_is_reachable_only_through_its_edge(services: list[Running])
     assert [target.get(path, key=None).status for target in (service, edge) for path in OPEN] == [200] * 4
 
 
-def test_clients_cannot_spoof_edge_headers(services: list[Running]) -> None:
+def test_clients_cannot_spoof_edge_headers(services: list[RunningService]) -> None:
     """The edge sets the secret and the client address, replacing any such headers from the client."""
     spoofed = ["x-edge-auth", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "forwarded"]
     sent = {**dict.fromkeys(spoofed, "false"), "cf-connecting-ip": "198.51.100.7", "traceparent": "kept"}
@@ -100,7 +100,7 @@ def test_clients_cannot_spoof_edge_headers(services: list[Running]) -> None:
 
 
 @pytest.mark.parametrize("status", [502, 504, 520, 522, 524, 530])
-def test_cloudflare_s_own_errors_become_unavailable(services: list[Running], status: int) -> None:
+def test_cloudflare_s_own_errors_become_unavailable(services: list[RunningService], status: int) -> None:
     """When the origin is down, `fetch` returns one of these statuses instead of throwing."""
     reply = services[2].get("/", headers={"x-respond-with": str(status)})
 
@@ -109,14 +109,14 @@ def test_cloudflare_s_own_errors_become_unavailable(services: list[Running], sta
 
 
 @pytest.mark.parametrize("status", [409, 500, 503])
-def test_the_service_s_errors_pass_unchanged(services: list[Running], status: int) -> None:
+def test_the_service_s_errors_pass_unchanged(services: list[RunningService], status: int) -> None:
     """The service's problem documents tell clients whether a request can be retried."""
     reply = services[2].get("/", headers={"x-respond-with": str(status)})
 
     assert (reply.status, reply.json["x-respond-with"]) == (status, str(status))
 
 
-def test_anonymous_requests_are_rate_limited_by_network(services: list[Running]) -> None:
+def test_anonymous_requests_are_rate_limited_by_network(services: list[RunningService]) -> None:
     """Requests without a key are rate limited per network. Requests with a key are unaffected."""
     echo = services[2]
     for number in range(20):
@@ -129,7 +129,7 @@ def test_anonymous_requests_are_rate_limited_by_network(services: list[Running])
     assert echo.get("/", key=None, headers={"cf-connecting-ip": "2001:db8:0:1::1"}).status == 200
 
 
-def test_large_objects_pass_through_the_edge(edge: Running) -> None:
+def test_large_objects_pass_through_the_edge(edge: RunningService) -> None:
     """An object of maximum size is uploaded in chunks, then read in full, by range and conditionally by
     ETag.
     """
@@ -146,11 +146,11 @@ def test_large_objects_pass_through_the_edge(edge: Running) -> None:
     assert edge.get(path, headers={"if-none-match": whole.headers["etag"]}).status == 304
 
 
-def test_long_polls_and_streams_pass_through_the_edge(edge: Running) -> None:
+def test_long_polls_and_streams_pass_through_the_edge(edge: RunningService) -> None:
     """Long polling and event streams work through the edge, and a disconnected claim gets no lease."""
     edge.queue("q")
-    follower = Follower(edge, f"follow=true&after={last_seq(edge)}")
-    claim = Aside(edge.claim, "q", wait_seconds=30)
+    follower = StreamClient(edge, f"follow=true&after={last_seq(edge)}")
+    claim = BackgroundCall(edge.claim, "q", wait_seconds=30)
     body = json.dumps({"queue": "q", "worker": "gone", "wait_seconds": 30, "kinds": ["other"]}).encode()
     head = (
         f"POST /v1/tasks/claim HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {edge.admin}\r\n"

@@ -60,7 +60,7 @@ NOT_BEHIND_AN_EDGE: Final[dict[str, tuple[str, ...]]] = {
 serving_directly = running.serving
 
 
-class BehindEdge(running.Running):
+class BehindEdge(running.RunningService):
     """A running service that is accessed through its edge's port."""
 
     def raw(self, data: bytes = b"", timeout: float = 30) -> socket.socket:
@@ -73,7 +73,7 @@ class BehindEdge(running.Running):
 @contextmanager
 def serving(
     directory: Path, *options: str, port: int = 0, program: Sequence[str] = running.SERVE, **env: str
-) -> Iterator[running.Running]:
+) -> Iterator[running.RunningService]:
     """Start a service, and an edge in front of it on `port`."""
     secret = env.setdefault("TESSERA_EDGE_SECRET", SECRET)
     with serving_directly(directory, *options, program=program, **env) as service:

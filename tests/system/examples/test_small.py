@@ -120,9 +120,9 @@ def test_shell_worker_that_fails(run_shell_worker: Any, command: str) -> None:
     ("arguments", "key", "expected"),
     [
         ([], "k", "usage: TESSERA_KEY=... sh shell_worker.sh URL QUEUE COMMAND..."),
-        (["http://127.0.0.1:1", "q"], "k", "usage: "),
+        (["URL", "q"], "k", "usage: "),
         (
-            ["http://127.0.0.1:1", "q", "cat"],
+            ["URL", "q", "cat"],
             "",
             "TESSERA_KEY: not set. Create a key with: tessera keys issue",
         ),

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tessera.service.openapi.document import document, text
-from tests.service.running import HOST, Running, serving
+from tests.service.running import HOST, RunningService, serving
 
 ROOT = Path(__file__).parents[3]
 SOURCE = ROOT / "examples" / "typescript"
@@ -69,7 +69,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService]:
     """A service for the example."""
     with serving(tmp_path_factory.mktemp("service")) as running:
         yield running
@@ -85,7 +85,7 @@ def test_every_operation_has_its_types(built: Path) -> None:
     assert (built / "build" / "wrong.js").is_file()
 
 
-def test_a_worker_claims_and_submits(service: Running, built: Path) -> None:
+def test_a_worker_claims_and_submits(service: RunningService, built: Path) -> None:
     """The worker processes its kinds of task, including a failing one, prints the receipts and exits."""
     queue = service.queue("words", max_attempts=1)
     good = service.enqueue(queue, brief={"text": "one two  three"})
@@ -106,7 +106,7 @@ def test_a_worker_claims_and_submits(service: Running, built: Path) -> None:
     assert "no text" in service.get(f"/v1/tasks/{bad}").json["last_error"]
 
 
-def test_an_api_error_is_thrown(service: Running, built: Path) -> None:
+def test_an_api_error_is_thrown(service: RunningService, built: Path) -> None:
     """An API error stops the worker with its code and detail, and the output never contains the key."""
     key = service.key(queues=["elsewhere"])
     service.queue("mine")
