@@ -14,7 +14,10 @@ Headings: TypeAlias = dict[str, dict[str, tuple[str, str]]]
 
 
 class Table(click.Group):
-    """A group of lazily loaded commands. The table is the only source of their one-line summaries."""
+    """A click group that loads its commands lazily, from a table of names, modules and summaries.
+
+    A command's one-line summary comes from this table, not from the command's docstring.
+    """
 
     def __init__(self, headings: Headings, **attributes: Any) -> None:
         super().__init__(**attributes)
@@ -27,7 +30,7 @@ class Table(click.Group):
         return list(self.rows)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import and return a command, or return None if the table does not have it."""
+        """Import and return the command `cmd_name`, or return None if the group has no such command."""
         if cmd_name not in self.rows:
             return None
         location, summary = self.rows[cmd_name]
@@ -39,7 +42,7 @@ class Table(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the commands under their headings without importing any of them."""
+        """Write the help's list of commands, grouped by heading, without importing any command."""
         for heading, rows in self.headings.items():
             with formatter.section(heading):
                 formatter.write_dl([(name, summary) for name, (_, summary) in rows.items()])

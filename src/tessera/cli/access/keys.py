@@ -47,7 +47,10 @@ def issue(store: Tessera, emit: Any, **body: Any) -> None:
 
 
 def _warn_about_unknown_queues(store: Tessera, queues: list[str]) -> None:
-    """Warn about granted queues that do not exist. This is allowed, but is usually a typo."""
+    """Warn about each queue that a new API key names but that does not exist.
+
+    Such a key is valid, but the queue name is usually a typo.
+    """
     known = {ALL, *(queue.name for queue in store.queues())}
     for name in queues:
         if name not in known:
@@ -85,6 +88,9 @@ def revoke(store: Tessera, emit: Any, key_id: str) -> None:
 @click.group()
 def approvals() -> None:
     """Approve API keys with the `public` effect class.
+
+    An effect class describes the side effects that a task may have. An approval is a single-use permission to
+    issue one such key.
 
     \b
     Example:

@@ -15,9 +15,10 @@ _NOTHING: Final = ("", "{}\n")  # all that remains of a file that held only Tess
 
 
 def change(path: Path, after: str, *, yes: bool, emit: Any, note: str = "") -> None:
-    """Show the diff to the new content `after`, ask for confirmation unless `yes`, and write the file.
+    """Replace the content of the file at `path` with `after`.
 
-    `note` is appended to the success message. A file that would be empty is removed.
+    Show the diff first, and ask for confirmation unless `yes` is true. `note` is appended to the success
+    message. If the new content is empty, the file is removed.
     """
     difference = agent_files.difference(path, after)
     if not difference:

@@ -1,4 +1,7 @@
-"""Bash completion for words that contain `:` or `=`, such as ids and URLs, which bash would split."""
+"""Bash completion for words that contain `:` or `=`, such as ids and URLs.
+
+By default, bash splits a word at these characters and completes only the last part.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,11 @@ class WholeWords(BashComplete):
         )
 
     def get_completions(self, args: list[str], incomplete: str) -> list[CompletionItem[str]]:
-        """Return the suggestions, without the leading part of the word that bash does not replace."""
+        """Return the suggestions for the word at the cursor.
+
+        Bash replaces only the part of the word after the last `:` or `=`. The text before that part is
+        therefore removed from each suggestion.
+        """
         word = incomplete.split("=", 1)[-1] if incomplete.startswith("-") else incomplete
         kept = word.removesuffix(os.environ.get("COMP_REPLACED", word))
         return [

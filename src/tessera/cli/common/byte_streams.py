@@ -94,7 +94,10 @@ def check_output_target(target: str) -> None:
 
 
 def write(content: models.Content, target: str, emit: Any) -> None:
-    """Write verified content to `target`. If that is a file, print the content's metadata."""
+    """Write verified content to `target`, which is a file path or `-` for standard output.
+
+    After writing to a file, also print the content's metadata.
+    """
     with opened(target) as file:
         for piece in content.pieces:
             file.write(piece)

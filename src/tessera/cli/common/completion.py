@@ -22,7 +22,11 @@ def queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
 
 
 def tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
-    """Return the ids, states and titles on the newest page of tasks with an id that starts with `prefix`."""
+    """Return task ids to suggest, each with the task's state and title as its description.
+
+    Pages of tasks are searched newest first, until a page has an id that starts with `prefix` or the search
+    limit is reached. The last page read is returned unfiltered.
+    """
     page = store.find_tasks(limit=PAGE_MAX)
     for _ in range(TASKS_SCANNED_MAX // PAGE_MAX - 1):
         if page.next is None or any(task.task_id.startswith(prefix) for task in page.tasks):
@@ -36,7 +40,10 @@ def suggestions(
     prefix: str,
     names: Callable[[Tessera, str], Iterable[tuple[str, str | None]]],
 ) -> list[CompletionItem]:
-    """Return the names that start with `prefix`. Ignore errors, which would interrupt the user's typing."""
+    """Return shell completions: the results of `names` that start with `prefix`.
+
+    On an error, return no completions, because an error message would interrupt the user's typing.
+    """
     with suppress(TesseraError, OSError, click.ClickException):
         with open_store() as store:
             found = names(store, prefix)

@@ -32,7 +32,7 @@ def clean(environ: MutableMapping[str, str]) -> None:
 
 
 def misspelt(environ: MutableMapping[str, str]) -> Iterable[tuple[str, str]]:
-    """Yield each unknown variable that resembles a known one, paired with the known name.
+    """Yield `(misspelled name, correct name)` for each `TESSERA_*` variable that looks like a typo.
 
     A numeric suffix is not a misspelling: `TESSERA_KEY_2` is the user's own variable.
     """
@@ -53,7 +53,7 @@ def misspelt(environ: MutableMapping[str, str]) -> Iterable[tuple[str, str]]:
 
 
 def every_name() -> frozenset[str]:
-    """Return the names of all variables that Tessera reads, without the prefix."""
+    """Return the names of all environment variables that Tessera reads, without the `TESSERA_` prefix."""
     from tessera.core.settings import LogSettings, Settings
 
     fields = (*Settings.__struct_fields__, *LogSettings.__struct_fields__)

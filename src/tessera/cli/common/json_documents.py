@@ -1,4 +1,4 @@
-"""Stream JSON documents from a sequence of documents or from one array."""
+"""Read JSON documents one at a time, from concatenated documents or from the items of one array."""
 
 from __future__ import annotations
 
@@ -84,8 +84,10 @@ class _Documents:
         self._at = end
 
     def _read(self) -> bool:
-        """Double the buffer, so that a long document is reparsed only a few times. Return False at the end of
-        input.
+        """Read more input into the buffer. Return False at the end of the input.
+
+        An incomplete document is parsed again after each read. Each read therefore doubles the unparsed text,
+        so that even a long document needs only a few attempts.
         """
         pieces = [self._buffer[self._at :]]
         wanted = 2 * len(pieces[0])

@@ -30,28 +30,32 @@ Body = Callable[..., None]
 
 
 def takes_store(body: Body) -> Body:
-    """Add `--store` and `--key-file`, and pass the open store as the command's first argument.
+    """Add `--store` and `--key-file` to a command, and pass the open store as its first argument.
 
-    The store is closed afterwards. A missing file is an error, because a mistyped path would otherwise look
-    like an empty store.
+    The store is closed when the command ends. A missing store file is an error, because a mistyped path would
+    otherwise look like an empty store.
     """
     return _with_store(body, makes=False)
 
 
 def makes_store(body: Body) -> Body:
-    """Add the options of `takes_store`, but create the store if it does not exist."""
+    """Add `--store` and `--key-file` to a command, and pass it the open store, created if necessary."""
     return _with_store(body, makes=True)
 
 
 def polls_store(body: Body) -> Body:
-    """Add the options of `takes_store` for a polling command, which retries an unreachable service only
-    once.
+    """Add `--store` and `--key-file` to a command that polls, and pass it the open store.
+
+    A request to an unreachable service is retried only once.
     """
     return _with_store(body, makes=False, retries=1)
 
 
 def takes_swarm_store(body: Body) -> Body:
-    """Add the options of `takes_store`, and suggest `tessera up` if the store does not exist."""
+    """Add `--store` and `--key-file` to a command, and pass it the open store.
+
+    If the store does not exist, the error suggests running `tessera up`.
+    """
     return _with_store(body, makes=False, of_agents=True)
 
 
@@ -86,9 +90,10 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
 def opened(
     url: str, key: str | None, *, makes: bool, retries: int | None = None, of_agents: bool = False
 ) -> Tessera:
-    """Open a store, importing only the HTTP client or only the storage engine.
+    """Open the store at `url`.
 
-    `retries` overrides the client's number of retries for a service.
+    A service URL imports only the HTTP client, and any other URL imports only the storage engine. For a
+    service, `retries` overrides the client's number of retries.
     """
     from tessera.core.store_urls import is_service
 
@@ -104,7 +109,10 @@ def opened(
 
 
 def _require_store(url: str, *, of_agents: bool) -> None:
-    """Raise `NotFound` if the store's file is missing. For a swarm's store, suggest `tessera up`."""
+    """Raise `NotFound` if the store's file is missing.
+
+    If the store is meant for a swarm of coding agents, the error suggests running `tessera up`.
+    """
     from tessera.app import existing
     from tessera.core.store_urls import file_of
 
@@ -148,7 +156,7 @@ def _store_for_completion(ctx: click.Context) -> Tessera:
 
 
 def takes_url(body: Body) -> Body:
-    """Add `--store`, and pass its URL as the command's first argument without opening the store."""
+    """Add `--store` to a command, and pass the store's URL as the first argument. The store is not opened."""
 
     @click.option(
         "--store",
@@ -171,8 +179,10 @@ def takes_url(body: Body) -> Body:
 
 
 def default_store_path(path: str) -> str:
-    """Resolve the default store path. Inside a repository with a `swarm.toml`, the store is next to that
-    file.
+    """Return the location of the default store file, given its relative `path`.
+
+    If `path` exists, it is used as it is. Otherwise, inside a repository that has a `swarm.toml`, `path` is
+    resolved against the repository's root.
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
@@ -183,7 +193,10 @@ def default_store_path(path: str) -> str:
 
 
 def json_option(emit_json: Body, emit_text: Body) -> Callable[[Body], Body]:
-    """Return a decorator that adds `--json`, and passes the command one of the two functions as `emit`."""
+    """Return a decorator that adds `--json` to a command and passes the command an `emit` function.
+
+    `emit` is `emit_json` if the user gave `--json`, and `emit_text` otherwise.
+    """
 
     def add(body: Body) -> Body:
         @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
@@ -251,7 +264,7 @@ class Document(click.ParamType[Any]):
 
 
 class Documents(Document):
-    """A file (`file`, `@file` or `-`) with a sequence or an array of JSON documents.
+    """A file argument (`file`, `@file` or `-`) that contains a sequence or an array of JSON documents.
 
     Reading stops after `limit + 1` documents, which is enough for the store to reject the batch as too large.
     """
@@ -360,7 +373,7 @@ class Timestamp(click.ParamType[str]):
     name = "when"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Parse the value like `Instant` and format it."""
+        """Parse a date, a time, a duration before now or a Unix time, and return it in RFC 3339 format."""
         from tessera.core.timestamps import rfc3339
 
         return rfc3339(Instant().convert(value, param, ctx) * 1_000)
@@ -385,7 +398,7 @@ class TaskId(click.types.StringParamType):
 
 
 class State(click.Choice[str]):
-    """A task state, or the name that other queues use for it."""
+    """A task state. Names that other queue systems use, such as `failed` for `dead`, are accepted too."""
 
     _ALIASES: Final = {
         "failed": "dead", "running": "leased", "queued": "ready", "pending": "ready", "succeeded": "done",
@@ -430,9 +443,11 @@ task_filters = combined(
 
 
 def _current_token(ctx: click.Context, param: click.Parameter, given: int) -> int:
-    """Return the current fencing token in place of the one that `tessera work` started this process with.
+    """Return the fencing token to use, replacing an outdated token from `tessera work`.
 
-    The worker may have renewed the lease since. Its lease file has the current token.
+    `tessera work` gives each child process a token in TESSERA_FENCING_TOKEN. That token becomes outdated when
+    the worker renews the lease. If `given` is the token from this variable, the current token is read from
+    the worker's lease file.
     """
     known = (os.environ.get("TESSERA_TASK_ID"), os.environ.get("TESSERA_FENCING_TOKEN"))
     path = os.environ.get("TESSERA_LEASE_FILE")
@@ -458,13 +473,17 @@ kinds = click.option(
 
 
 def expected_version(noun: str) -> Callable[[Body], Body]:
-    """Return a decorator that adds `--expected-version` to a command that writes a `noun`."""
+    """Return a decorator that adds `--expected-version`. `noun` names the versioned item in the help text."""
     text = f"The {noun}'s current version. Omit it to create a new {noun}."
     return click.option("--expected-version", type=int, metavar="N", help=text)
 
 
 def paged(of: str, cursor: str, most: int = PAGE_MAX) -> Callable[[Body], Body]:
-    """Return a decorator that adds `--limit` and `--after`. A `cursor` of "N" makes `--after` an integer."""
+    """Return a decorator that adds the pagination options `--limit` and `--after`.
+
+    `cursor` is the placeholder for the value of `--after` in the help. If `cursor` is "N", the value is
+    parsed as an integer.
+    """
     number: dict[str, Any] = {"type": int, "default": 0} if cursor == "N" else {}
 
     limit_help = f"Page size, at most {most}."
@@ -517,5 +536,8 @@ grant = combined(
 
 
 def given(**fields: Any) -> dict[str, Any]:
-    """Return the fields that the user specified, so that the others get the model's defaults."""
+    """Return the fields that the user specified, dropping values that are None or an empty tuple.
+
+    The request model then applies its own defaults to the dropped fields.
+    """
     return {name: value for name, value in fields.items() if value is not None and value != ()}

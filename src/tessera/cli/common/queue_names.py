@@ -18,7 +18,9 @@ _UNKNOWN: Final = re.compile(r"queue (\S+?)(?: does not exist)?(: define it firs
 
 @contextmanager
 def suggesting_queues(store: Tessera) -> Iterator[None]:
-    """Add the closest existing name to a `NotFound` error about a queue."""
+    """Catch a `NotFound` error about a queue, and raise it again with a similar queue name as a
+    suggestion.
+    """
     try:
         yield
     except NotFound as error:

@@ -1,4 +1,7 @@
-"""Print results for people. Each model has a view, and view modules are imported on demand."""
+"""Print results as human-readable text.
+
+Each result type has a view, which is a function that renders it. View modules are imported on demand.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,10 @@ def show(result: object) -> None:
 
 
 def view(result: object) -> Renderable:
-    """Render a result with the view for its type. Raise `TypeError` if there is none."""
+    """Render a result with the view function registered for its type.
+
+    Raise `TypeError` if the type has no view function.
+    """
     for kind in type(result).__mro__:
         package, _, module = kind.__module__.partition(".")
         if package != "tessera":

@@ -1,7 +1,7 @@
 """Expand unique prefixes of task ids.
 
-Commands first try an id as it was given and come here only if that fails, so an exact id costs no extra
-request.
+A command first tries the id exactly as the user typed it, and uses this module only if that attempt fails. An
+exact id therefore costs no extra request.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ _GENERATED: Final = re.compile("t_[0-9a-f]{32}")
 
 
 def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> dict[str, Any]:
-    """Return the current command's `id_type` parameters that contain a prefix, with the complete ids."""
+    """Expand task id prefixes in the current command's parameters of type `id_type`.
+
+    Return the expanded values, keyed by parameter name. Parameters that did not change are omitted.
+    """
     expanded: dict[str, Any] = {}
     for param in click.get_current_context().command.params:
         if param.type is id_type and param.name and (value := values.get(param.name)):
@@ -34,10 +37,12 @@ def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> di
 
 
 def expand(store: Tessera, prefix: str) -> str:
-    """Return the only id that starts with `prefix`, or `prefix` itself if it is exact or matches nothing.
+    """Return the full id of the only task whose id starts with `prefix`.
 
-    Raises `NotFound` with the candidates if there are several, or if the prefix ends inside a number of a
-    custom id: a user who names the missing task `job-1` does not mean `job-10`.
+    If `prefix` is already a full id, or matches no task, it is returned unchanged.
+
+    Raises `NotFound`, listing the candidates, if several tasks match. The same error is raised if `prefix`
+    ends in the middle of a number in a user-chosen id: a user who types `job-1` does not mean `job-10`.
     """
     if not is_unknown(store, prefix):
         return prefix
@@ -58,7 +63,7 @@ def expand(store: Tessera, prefix: str) -> str:
 
 
 def is_unknown(store: Tessera, task_id: str) -> bool:
-    """Return True if no task has this exact id, not even one that retention has removed."""
+    """Return True if no task has this exact id. A task that retention has removed still counts as known."""
     return _is_not_found(store.task, task_id) and _is_not_found(store.removed_task, task_id)
 
 

@@ -1,8 +1,10 @@
 """Building blocks for output: text, tables, labelled fields and formatted values.
 
-All task data passes through `visible`, so that a brief cannot inject terminal escape sequences. Colour is
-never the only carrier of information. Terminals are drawn with rich. Pipes, which agents read, get plain text
-without importing rich, because that import takes as long as the rest of a command.
+All task data is escaped with `visible`, so that a task's input cannot inject terminal escape sequences. No
+information is conveyed by colour alone.
+
+Output to a terminal is drawn with the `rich` library. Output to a pipe, which is what agents read, is plain
+text and does not import `rich`. That import takes as long as the rest of a command.
 """
 
 from __future__ import annotations
@@ -48,7 +50,10 @@ VIEWS: Final[dict[type, Callable[[Any], Renderable]]] = {}
 
 
 def view(render: View) -> View:
-    """Register a function as the view of the result type that its parameter is annotated with."""
+    """Register a function as the view (the renderer) for one result type.
+
+    The type is taken from the annotation of the function's parameter.
+    """
     annotation = next(iter(render.__annotations__.values()))
     VIEWS[attrgetter(annotation)(sys.modules[render.__module__])] = render
     return render
@@ -122,8 +127,9 @@ class Table:
 
 
 class Facts:
-    """Labelled fields under a title: a panel in a terminal, plain lines in a pipe. Empty fields are
-    omitted.
+    """A title followed by labelled fields. Empty fields are omitted.
+
+    The fields are drawn as a panel in a terminal, and as plain lines in a pipe.
     """
 
     def __init__(self, title: str, facts: dict[str, str | None], state: str) -> None:
@@ -185,16 +191,20 @@ def write(content: Renderable) -> None:
 
 
 def is_simple(text: str) -> bool:
-    """Return True if rich would write the text unchanged: it has no very long lines or control characters."""
+    """Return True if the text has no very long lines and no control characters.
+
+    The `rich` library would write such text unchanged.
+    """
     lines = text.split("\n")
     longest = NATURAL_WIDTH // 2  # a character is up to two cells wide
     return "".join(lines).isprintable() and max(map(len, lines)) <= longest
 
 
 def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Renderable:
-    """Build a table from comma-separated column names, or return the text `none` if there are no rows.
+    """Build a table from `rows` and the comma-separated column names in `columns`.
 
-    A column whose name ends in `?` is omitted if all its cells are empty.
+    If there are no rows, return the message in the `none` argument instead. A column whose name ends in `?`
+    is omitted if all its cells are empty.
     """
     names, cells = columns.split(", "), [tuple(row) for row in rows]
     if not cells:

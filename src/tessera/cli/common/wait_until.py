@@ -15,10 +15,10 @@ Result = TypeVar("Result")
 def poll_until(
     poll: Callable[[], Result], pause: Callable[[Result], float | None], within: float | None
 ) -> Result:
-    """Poll until `pause` returns None or `within` seconds have passed, and return the last result.
+    """Call `poll` repeatedly, and return its last result.
 
-    `pause` gets each result and returns the seconds to sleep before the next call. If `within` is None, there
-    is no timeout.
+    Each result is passed to `pause`, which returns the seconds to sleep before the next call, or None to
+    stop. Polling also stops after `within` seconds, unless `within` is None.
     """
     runtime = real_runtime()
     start_us = runtime.elapsed_us()

@@ -1,4 +1,4 @@
-"""Terminal output for search results and reflexes."""
+"""Terminal output for search results and for reflexes (saved steps to take in a known situation)."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ def noun(response: models.Noun) -> Renderable:
 
 @view
 def text(response: models.NounText) -> Renderable:
-    """Render only the text, with control characters escaped."""
+    """Render the text of a record or object, without metadata and with control characters escaped."""
     return Text(visible(response.text))
 
 
 @view
 def recalled(response: models.Recalled) -> Renderable:
-    """Render matching reflexes and similar dead tasks, with their similarity scores."""
+    """Render the reflexes (saved steps) and dead tasks that match a query, with their similarity scores."""
     steps = (
         (match.key, "exact" if match.exact else f"{match.score:.2f}", text_layout.short(match.step))
         for match in response.matches

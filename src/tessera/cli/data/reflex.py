@@ -62,7 +62,8 @@ def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected
 def match(store: Tessera, emit: Any, query: str, limit: int) -> None:
     """Find reflexes and dead tasks that are similar to a query.
 
-    Dead tasks are listed as a warning that similar work has failed before.
+    A reflex is a saved step to take in a known situation. Dead (permanently failed) tasks are listed as a
+    warning that similar work has failed before.
 
     \b
     Example:

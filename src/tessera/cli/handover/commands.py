@@ -50,8 +50,8 @@ def notes() -> None:
 def add(store: Tessera, emit: Any, text: str, **target: Any) -> None:
     """Add a note to a task or a queue.
 
-    TEXT may be @FILE, or - for standard input. Workers receive the note when they claim the task, or any task
-    of the queue.
+    TEXT may be @FILE, or - for standard input. A worker receives a task's note when it claims that task, and
+    a queue's note when it claims any task in that queue.
 
     \b
     Example:
@@ -123,7 +123,8 @@ def ask(store: Tessera, emit: Any, task_id: str, fencing_token: int, question: s
 def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str | None) -> None:
     """Answer a question.
 
-    ANSWER is JSON, @FILE, or - for standard input. A task that is parked on the question resumes.
+    ANSWER is JSON, @FILE, or - for standard input. If a task is parked (suspended) until this question is
+    answered, the task resumes.
 
     \b
     Example:
@@ -183,7 +184,7 @@ def set_(store: Tessera, emit: Any, queue: str, text: str, kind: str | None) -> 
     """Set a queue's instructions.
 
     TEXT may be @FILE, or - for standard input. Empty text removes the instructions. Each worker receives the
-    text once, with a lease.
+    instructions once, when it claims a task.
 
     \b
     Example:

@@ -84,7 +84,10 @@ def _queue_instructions(answer: models.QueueInstructions) -> Renderable:
 
 
 def facts(answer: models.Handover) -> dict[str, str | None]:
-    """Return the fields of a handover: instructions, notes, questions, progress and checkpoint."""
+    """Return the display fields for a handover, which is the context passed to a task's next worker.
+
+    The fields are instructions, notes, questions, progress and checkpoint.
+    """
     progress = answer.progress
     return {
         "instructions": "\n".join(

@@ -76,7 +76,11 @@ def claim(
 
 
 def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
-    """Print on stderr why nothing was found, if limits or the key's effect classes are the reason."""
+    """Explain on stderr why a claim found no task although tasks are ready.
+
+    Two reasons are reported: limits hold the tasks back, or the tasks need an effect class that the API key
+    lacks.
+    """
     from tessera.cli.queues.limit_views import held_back
 
     for queue in queues:
@@ -128,6 +132,9 @@ def read_lease(
     store: Tessera, emit: Any, task_id: str, fencing_token: int, part: str, first: int, length: int
 ) -> None:
     """Read a large part of a lease in chunks.
+
+    The part is one field of the lease, such as `children`. Use --first and --length to select a range of its
+    bytes.
 
     \b
     Example:
@@ -188,9 +195,9 @@ def submit(
 def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children: Any) -> None:
     """Split a task into child tasks and wait for them.
 
-    CHILDREN is a JSON list, @FILE, or - for standard input. Each child is an object with a brief. Its kind,
-    queue, effect_class and priority default to the parent's. It may also have a task_id, and `after`: the
-    indexes of earlier children to wait for.
+    CHILDREN is a JSON list, @FILE, or - for standard input. Each child is an object with a brief (its input).
+    A child's kind, queue, effect_class and priority default to the parent's. A child may also have a task_id,
+    and an `after` list with the indexes of earlier children to wait for.
 
     \b
     Example:

@@ -62,10 +62,12 @@ def register(store: Tessera, emit: Any, task_id: str, fencing_token: int, job_id
 def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
     """Update a job's status, usage or cost.
 
-    Omitted values are unchanged. The output shows the status `cancel_requested` if the job should be stopped.
-    Such a job ends as `incomplete` after an hour without an update; later updates still record its cost.
+    Omitted values are unchanged. If the job should be stopped, the output shows the status
+    `cancel_requested`. After an hour without an update, a job in that status ends as `incomplete`. Later
+    updates still record the job's cost.
 
-    Marking a job as cancelled while its lease is live fails the attempt, like `tessera submit --failed`.
+    If you mark a job as cancelled while its task's lease is still active, the attempt fails, as with `tessera
+    submit --failed`.
 
     \b
     Example:

@@ -32,8 +32,8 @@ COMMANDS: Final[Headings] = {
 def lite() -> None:
     """Manage workspaces, whose task claims anyone can verify.
 
-    A workspace is a tenant with its own roles, agents and queues. Its agents claim tasks by appending a
-    message to an ordered log, and the first valid message wins.
+    A workspace is a tenant with its own roles, agents and queues. An agent claims a task by appending a
+    message to an ordered log. If several agents claim the same task, the first valid message wins the task.
 
     \b
     Example:

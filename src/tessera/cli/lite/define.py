@@ -1,7 +1,7 @@
 """The `tessera lite` commands that set up workspaces, roles, queues, agents and tasks.
 
-Changes require an admin key or the store's owner. Defining an item again updates the given fields, except
-that an existing task is never changed.
+Only the store's owner or an admin key can make changes. Defining an existing item again updates the fields
+that are given. Tasks are the exception: an existing task is never changed.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ def role() -> None:
 def define_role(store: Tessera, emit: Any, workspace_id: str, role_id: str, name: str, **given: Any) -> None:
     """Create or update a role. ROLE must start with role_.
 
-    A role's topic cannot be changed later.
+    A role's topic is the ordered log that records its claims. The topic cannot be changed later.
 
     \b
     Example:

@@ -28,10 +28,13 @@ if TYPE_CHECKING:
 def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) -> None:
     """Verify all claims against the ordered log.
 
-    Replays each topic from its first message, recomputes the running hashes and winners, and compares them
-    with the stored claims. Local topics are read from the store, and others from the network selected by
-    TESSERA_LITE_LOG. Prints the first problem in each topic. Exits with status 1 if there is a problem or a
-    topic cannot be read.
+    A topic is the log of one role's claims. The command replays each topic from its first message, and
+    recomputes the running hashes and which agent won each task. It then compares the results with the stored
+    claims.
+
+    Local topics are read from the store. Other topics are read from the network selected by TESSERA_LITE_LOG.
+    Prints the first problem in each topic. Exits with status 1 if there is a problem or a topic cannot be
+    read.
 
     \b
     Example:
@@ -57,8 +60,9 @@ def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) 
 def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, claims: bool) -> None:
     """Export the messages in a role's topic as JSON Lines.
 
-    The format is that of a Hedera mirror node. `tessera lite verifier` prints a script that verifies the
-    messages and compares them with the output of --claims.
+    A topic is the ordered log of a role's claims. The messages have the format that a Hedera mirror node
+    returns. `tessera lite verifier` prints a script that verifies the messages and compares them with the
+    output of --claims.
 
     \b
     Example:
@@ -76,7 +80,7 @@ def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, c
 
 
 def _export_claims(store: Tessera, topic_id: str) -> None:
-    """Print every claim on a topic as JSON Lines."""
+    """Print as JSON Lines every claim that was made through one topic (an ordered log)."""
     import msgspec
 
     after: str | None = None
@@ -96,8 +100,8 @@ def _export_claims(store: Tessera, topic_id: str) -> None:
 def secret(store: Tessera, emit: Any, workspace_id: str) -> None:
     """Print the secret that hides a workspace's ids in the log.
 
-    The secret is printed in hex. Anyone who has it can link the hashes in the log to ids, so share it only
-    with auditors.
+    The log contains hashes in place of ids. Anyone who has the secret can match those hashes to ids, so share
+    the secret only with auditors. It is printed in hex.
 
     \b
     Example:
@@ -131,7 +135,8 @@ def verifier(language: str) -> None:
 def topic(store: Tessera, emit: Any) -> None:
     """Create a topic on the configured Hedera network.
 
-    Pass its id to `tessera lite role define --topic`. Only the holder of the submit key can write to it.
+    A topic is an ordered log of claims. Pass the new topic's id to `tessera lite role define --topic`. Only
+    the holder of the topic's Hedera submit key can write to the topic.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Terminal output for workspaces and lite claims."""
+"""Terminal output for workspaces and for claims made with `tessera lite`."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def agent(response: models.Agent) -> Renderable:
 
 @view
 def claimed(response: models.Claimed) -> Renderable:
-    """Render a claimed task with its lease, its proof and the command to submit its result."""
+    """Render a claimed task, its lease, the proof of the claim, and the command that submits a result."""
     facts: dict[str, str | None] = {
         "title": response.title,
         "brief": response.brief,
@@ -121,7 +121,10 @@ def recovered(response: models.Recovered) -> Renderable:
 
 @view
 def topics_verified(response: models.TopicsVerified) -> Renderable:
-    """Render a verdict for each topic, followed by the first problem in each."""
+    """Render a table that shows whether each topic (a log of claims) is valid.
+
+    The first problem found in each topic is listed below the table.
+    """
     rows = (
         (
             topic.topic_id,
@@ -160,7 +163,7 @@ def secret(response: models.WorkspaceSecret) -> Renderable:
 
 @view
 def made_topic(response: models.MadeTopic) -> Renderable:
-    """Render a new topic's id and the command that uses it."""
+    """Render a new topic's id, and the command that assigns the topic to a role."""
     topic_id = response.topic_id
     return Text(f"Created topic {topic_id}. To use it: tessera lite role define … --topic {topic_id}")
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def progress() -> Iterator[ProgressCallback]:
-    """Show a progress bar on standard error, if it is a terminal, and yield the callback that updates it."""
+    """Yield a callback that updates a progress bar. The bar is shown only if standard error is a terminal."""
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
@@ -105,8 +105,8 @@ def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
 def restore(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     """Restore a store from a backup.
 
-    Releases all leases, and moves fencing tokens and event numbers past any that were issued after the
-    backup. Workers that still hold an old token are rejected.
+    Releases all leases. New fencing tokens and event numbers will be higher than any that were issued after
+    the backup was made. Workers that still hold an old token are rejected.
 
     \b
     Example:
@@ -125,8 +125,10 @@ def new_epoch(url: str, emit: Any, yes: bool) -> None:
     """Invalidate all leases and fencing tokens.
 
     Run this after restoring a store without `tessera restore`, for example with pg_restore, point-in-time
-    recovery or a disk snapshot. It releases all leases, and moves fencing tokens and event numbers past any
-    that were issued before. Stop all workers and services that use the store first.
+    recovery or a disk snapshot. Stop all workers and services that use the store first.
+
+    The command releases all leases. New fencing tokens and event numbers will be higher than any that were
+    issued before.
 
     \b
     Example:

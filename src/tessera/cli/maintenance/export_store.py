@@ -49,8 +49,8 @@ def export(
     Without QUEUE, the export also includes records, feeds, buckets, objects and blobs. Workers can keep
     running. Use `tessera import` to load the file into another store.
 
-    Data that you did not request or that exports never contain, such as API keys, is listed on standard
-    error. Exits 1 if requested data had to be skipped.
+    The command lists on standard error what it left out: data that you did not request, and data that is
+    never exported, such as API keys. Exits 1 if requested data had to be skipped.
 
     \b
     Example:
@@ -94,7 +94,11 @@ def import_(store: Tessera, emit: Any, file: BinaryIO) -> None:
 
 
 def _lines(file: BinaryIO, on_progress: ProgressCallback) -> Iterator[dict[str, Any]]:
-    """Parse each line as JSON. Blank lines become empty objects, to keep line numbers in errors correct."""
+    """Parse each line of the file as JSON.
+
+    A blank line becomes an empty object instead of being skipped, so that errors report the right line
+    number.
+    """
     try:
         size = byte_streams.size_of(file) or 0
         reader = TextReader(file)

@@ -1,4 +1,4 @@
-"""The `retention` commands, which set retention periods and prove the receipts of removed tasks."""
+"""The `retention` commands, which set how long data is kept and print proofs for removed tasks."""
 
 from __future__ import annotations
 
@@ -37,8 +37,9 @@ class Days(click.ParamType[float | None]):
 def retention() -> None:
     """Manage how long data is kept.
 
-    Nothing is removed until you set a retention period. The ids, idempotency keys and receipts of removed
-    tasks are kept, and the receipts can be proved against a signed Merkle tree. See docs/guides/retention.md.
+    Nothing is removed until you set a retention period. When a task is removed, its id, idempotency keys and
+    receipts (hashes of its submitted results) are kept. A signed Merkle tree lets you prove that a receipt
+    has not changed. See docs/guides/retention.md.
 
     \b
     Example:
@@ -73,8 +74,8 @@ def set_(
     """Set a retention period.
 
     Keeps one type of data in NAME for DAYS days, or `forever`. Use '*' as NAME to set the default for names
-    without their own period. If existing data is older than that, the command shows how much and asks for
-    confirmation.
+    without their own period. If some existing data is older than the new period, the command shows how much
+    would be removed and asks for confirmation.
 
     \b
     Type of data            NAME
@@ -112,7 +113,7 @@ def set_(
 def run(store: Tessera, emit: Any) -> None:
     """Remove all expired data now.
 
-    Otherwise the service's reaper removes it gradually in the background.
+    Without this command, a running service removes expired data gradually in the background.
 
     \b
     Example:
@@ -128,8 +129,8 @@ def run(store: Tessera, emit: Any) -> None:
 def root(store: Tessera) -> None:
     """Print the signed root of the receipts of removed tasks.
 
-    Save it where it cannot be modified. Later, `tessera verify --root FILE` checks that those receipts have
-    not changed.
+    The root is the top hash of a Merkle tree that contains these receipts. Save the root where it cannot be
+    modified. Later, `tessera verify --root FILE` checks that the receipts have not changed.
 
     \b
     Example:

@@ -10,7 +10,7 @@ from tessera.core.safe_text import visible
 
 @view
 def retention(response: models.Retention) -> Renderable:
-    """Show a table of retention periods and the number of receipts in the signed tree."""
+    """Show a table of retention periods, and how many receipts of removed tasks are kept."""
     rows = ((period.what, period.name, _days(period.days), period.removed) for period in response.terms)
     table = text_layout.table(
         "what, name, kept for, removed",
@@ -34,7 +34,7 @@ def term(response: models.Term) -> Renderable:
 
 @view
 def expired(response: models.Expired) -> Renderable:
-    """Show how much a retention period would remove."""
+    """Show how much existing data a retention period would remove."""
     oldest = "" if response.oldest_at is None else f" (oldest: {text_layout.moment(response.oldest_at)})"
     return Text(visible(f"{response.number:,} {response.what} of {response.name} would be removed{oldest}."))
 

@@ -68,7 +68,7 @@ def restored(response: models.Restored) -> Renderable:
 
 @view
 def epoch(response: models.Epoch) -> Renderable:
-    """Show what a new epoch invalidated."""
+    """Show the result of `tessera new-epoch`, which invalidates all leases and fencing tokens."""
     return Text(visible("\n".join(_epoch_lines(response))))
 
 

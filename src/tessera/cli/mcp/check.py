@@ -7,7 +7,9 @@ from tessera.core.errors import TesseraError, Unauthorized, Unavailable
 
 
 def find_problem(url: str, key: str | None) -> str | None:
-    """Describe the problem with the store or the API key and how to fix it, or return None if both work."""
+    """Check the store and the API key. Return a description of the problem and its fix, or None if both
+    work.
+    """
     from tessera.app import existing
     from tessera.core.store_urls import is_service
 

@@ -28,18 +28,22 @@ Entry = dict[str, Any]
 
 
 def default_path(client: str, home: Path, environ: Mapping[str, str]) -> Path:
-    """Return the client's configuration file: the project's for Claude Code, the user's for Codex."""
+    """Return the path of an MCP client's configuration file.
+
+    Claude Code uses a file in the project. Codex uses a file that belongs to the user.
+    """
     if client == "claude":
         return Path(".mcp.json").absolute()
     return Path(environ.get("CODEX_HOME") or home / ".codex") / "config.toml"
 
 
 def entry(client: str, url: str, key_file: str | None) -> Entry:
-    """Return the server entry for a client's configuration.
+    """Return the entry that describes Tessera's MCP server in a client's configuration.
 
-    Codex connects to a service directly and reads the key from a variable. Claude Code starts `tessera mcp
-    stdio` as a bridge, because it passes variables to a subprocess more reliably than into a header. Local
-    stores and key files always use the bridge.
+    Codex connects to a service directly and reads the API key from an environment variable. Claude Code
+    starts `tessera mcp stdio` as a bridge instead, because Claude Code passes variables to a subprocess more
+    reliably than it puts them into an HTTP header. With a local store or a key file, both clients use the
+    bridge.
     """
     from tessera.core.store_urls import is_service
 
@@ -60,9 +64,10 @@ def entry(client: str, url: str, key_file: str | None) -> Entry:
 
 
 def text_with(client: str, path: Path, name: str, entry: Entry | None) -> str:
-    """Return the configuration's text with the named entry set, or removed if `entry` is None.
+    """Return the text of the configuration file with the server `name` set to `entry`.
 
-    Everything else is preserved. Raise `InvalidRequest` if the file cannot be edited safely.
+    If `entry` is None, the server is removed. Everything else is preserved. Raise `InvalidRequest` if the
+    file cannot be edited safely.
     """
     if not _NAME.fullmatch(name):
         raise InvalidRequest("the server name must be 1 to 64 letters, digits, _ or -")
@@ -97,7 +102,10 @@ def _codex(path: Path, name: str, entry: Entry | None) -> str:
 
 
 def _with(settings: dict[str, Any], key: str, name: str, entry: Entry | None, path: Path) -> dict[str, Any]:
-    """Return a copy of the settings with the entry set or removed, dropping a table that this empties."""
+    """Return a copy of `settings` in which `settings[key][name]` is `entry`.
+
+    If `entry` is None, `name` is removed instead. If that removes the last server, `key` is removed too.
+    """
     after = copy.deepcopy(settings)
     servers = after.setdefault(key, {})
     if not isinstance(servers, dict):
@@ -119,8 +127,9 @@ def _toml(text: str, path: Path) -> dict[str, Any]:
 
 
 def _without_table(text: str, name: str) -> str:
-    """Remove a server's table and its subtables, and the blank line that we added if it was the last
-    table.
+    """Remove the table of the server `name`, including its subtables, from TOML text.
+
+    If the table was the last in the file, also remove the blank line that Tessera inserted before it.
     """
     ours = re.compile(rf'\s*\[\s*{_TABLE}\s*\.\s*"?{re.escape(name)}"?\s*[.\]]')
     kept, cutting = [], False
@@ -135,6 +144,9 @@ def _without_table(text: str, name: str) -> str:
 
 
 def _table(name: str, entry: Entry) -> str:
-    """Format an entry as a TOML table. JSON strings and lists are also valid TOML."""
+    """Format a server entry as a TOML table.
+
+    Values are encoded as JSON, because JSON strings and lists are also valid TOML.
+    """
     lines = (f"{key} = {json.dumps(value)}" for key, value in entry.items())
     return "\n".join([f"[{_TABLE}.{name}]", *lines]) + "\n"

@@ -1,7 +1,7 @@
 """Serve the MCP tools over stdio, on a local store or as a bridge to a service.
 
-Clients allow a server only a few seconds to start, and many may start together. The store and its modules are
-therefore loaded on the first tool call.
+MCP clients allow a server only a few seconds to start, and many servers may be starting at the same time. To
+start quickly, the server does not import or open the store until the first tool call.
 """
 
 from __future__ import annotations
@@ -54,7 +54,10 @@ async def _serve(url: str, key: str | None, form: tool_server.Form, without: fro
 
 
 class _Service:
-    """A backend for a service. Cancelling a call disconnects, and the service releases what it claimed."""
+    """A backend that sends tool calls to a Tessera service.
+
+    Cancelling a call closes its connection. The service then releases any task that the call had claimed.
+    """
 
     def __init__(self, url: str, key: str | None) -> None:
         self._client = tessera.AsyncClient(url, key)
@@ -69,17 +72,19 @@ class _Service:
 
 
 class _Local:
-    """A backend for a store in this process.
+    """A backend that runs tool calls on a store opened in this process.
 
-    Each operation runs to completion in a thread. An operation that waits can be cancelled between polls.
+    Each operation runs to completion in a thread. An operation that waits, such as a claim, is run as
+    repeated polls and can be cancelled between them.
     """
 
     def __init__(self, url: str, key: str | None) -> None:
         self._store = tessera.open(url, key=key)
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        """Run the tool's operation, polling until its wait ends. Other processes' changes are not
-        notified.
+        """Run the tool's operation. If the call asks to wait, poll until there is a result or the time is up.
+
+        Polling is needed because this process is not notified when another process changes the store.
         """
         from tessera.app import POLL_SECONDS
         from tessera.queue import waitable

@@ -90,9 +90,9 @@ def sent(
 ) -> None:
     """List the messages that an agent has sent.
 
-    The header shows how complete the list is. `since T` means complete from Unix time T (in milliseconds),
-    `partial` means that a send is unfinished, and `unavailable` means that the agent has no ledger. Fails if
-    the ledger is damaged.
+    The header shows how complete the list is. `since T` means complete from Unix time T (in milliseconds).
+    `partial` means that a message is still being sent or was interrupted. `unavailable` means that the agent
+    has no ledger (its record of sent messages). Fails if the ledger is damaged.
 
     \b
     Example:
@@ -112,10 +112,10 @@ def sent(
 
 
 def _check_recipient(mail: Mail, sender: str, to: str) -> None:
-    """Reject an address passed to `--to`, which takes an id.
+    """Raise `UsageError` if `--to` was given an agent's address instead of its id.
 
-    An empty list would wrongly suggest that nothing was sent to that agent. For an unknown id the empty list
-    is correct, so only warn.
+    Filtering by an address would match no messages, which would wrongly suggest that nothing was sent to that
+    agent. An unknown id only causes a warning, because an empty list is then correct.
     """
     from tessera.messages.errors import AmbiguousAgent
 

@@ -1,4 +1,6 @@
-"""Commands that maintain a catalog: `verify`, `abandon`, `agents` and `migrate-ids`."""
+"""Commands that maintain the mail directory (the catalog): `verify`, `abandon`, `agents` and
+`migrate-ids`.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ bus_address = click.argument("bus_address", metavar="HOST.ADDRESS")
 def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     """Verify the sent ledger of one agent or all agents.
 
-    Exits 1 if a ledger is damaged.
+    The sent ledger is an agent's record of the messages it has sent. Exits 1 if a ledger is damaged.
 
     \b
     Example:
@@ -54,8 +56,8 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
 def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
     """Abandon an interrupted send whose recipient is gone.
 
-    This unblocks the sender's later messages. The abandoned message is kept in the sender's
-    `resources/sent/abandoned` directory.
+    An interrupted message blocks the sender's later messages until it is delivered or abandoned. The
+    abandoned message is kept in the sender's `resources/sent/abandoned` directory.
 
     \b
     Example:
@@ -76,8 +78,8 @@ def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
 def migrate_ids(mail: Mail, emit: Any) -> None:
     """Assign a permanent id to each agent that lacks one.
 
-    The id is HOST.IDENTITY. A retired agent that shares that name with an active agent gets a new UUIDv7
-    instead.
+    The id is HOST.IDENTITY. If a retired agent and an active agent would get the same id, the retired agent
+    gets a new UUIDv7 instead.
 
     \b
     Example:

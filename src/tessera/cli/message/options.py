@@ -46,9 +46,10 @@ idempotency_key = click.option(
 
 
 def takes_catalog(command: Body) -> Body:
-    """Add `--json` and `--catalog`, and pass an open `Mail` as the command's first argument.
+    """Add `--json` and `--catalog` to a command, and pass an open `Mail` as its first argument.
 
-    The command also gets `emit(result, text)`, which prints the text, or the result with `--json`.
+    The command also receives a function `emit(result, text)`. It prints `result` if the user gave `--json`,
+    and `text` otherwise.
     """
 
     @json_option(_print_json, _print_text)
@@ -87,7 +88,10 @@ def _default_catalog() -> str:
 
 
 def actor(as_: str | None) -> str:
-    """Return the acting agent: the address in `--as` or TESSERA_AGENT, or else the id in ST_AGENT."""
+    """Return the agent on whose behalf the command runs.
+
+    This is the address in `--as` or TESSERA_AGENT. If neither is set, it is the agent id in ST_AGENT.
+    """
     if as_:
         return as_
     if exact := os.environ.get("ST_AGENT"):
@@ -97,7 +101,10 @@ def actor(as_: str | None) -> str:
 
 
 def subject(address: str | None, id_: str | None, as_: str | None) -> str:
-    """Return the agent selected by the positional address or `--id`, or else the acting agent."""
+    """Return the agent that the command is about, as selected by the ADDRESS argument or `--id`.
+
+    The default is the agent on whose behalf the command runs.
+    """
     ctx = click.get_current_context()
     has_as = ctx.get_parameter_source("as_") is ParameterSource.COMMANDLINE
     if id_ is not None and (address is not None or has_as):
@@ -116,7 +123,7 @@ def subject_and_file(names: tuple[str, ...], id_: str | None, as_: str | None) -
 
 
 def agent_id(text: str) -> AgentId:
-    """Wrap a string in `AgentId`, importing the package only when needed."""
+    """Wrap a string in `AgentId`. The import is deferred until this function is called."""
     from tessera.messages import AgentId
 
     return AgentId(text)
@@ -125,7 +132,7 @@ def agent_id(text: str) -> AgentId:
 def body_text(message: str | None) -> str:
     """Return the `--message` text, or else read the body from stdin.
 
-    Binary input is a usage error. So is empty input, which usually means that the previous command in the
+    Binary or empty input is a usage error. Empty input usually means that the previous command in the
     pipeline failed.
     """
     if message is not None:

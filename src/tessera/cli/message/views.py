@@ -22,7 +22,7 @@ def certain_count(history: json_rows.SentMessages) -> int:
 
 
 def coverage(value: json_rows.Coverage | None) -> str:
-    """Describe how complete a sent ledger is."""
+    """Describe how complete an agent's record of sent messages is."""
     if isinstance(value, json_rows.Since):
         return f"since {value.since}"
     if isinstance(value, json_rows.Partial):
@@ -40,7 +40,10 @@ def sent(agent: str, history: json_rows.SentMessages) -> str:
 
 
 def _recipient(row: json_rows.SentMessageRow) -> str:
-    """Return the recipient's address at send time if it was recorded, or else the record's `to` field."""
+    """Return the address that the recipient had when the message was sent.
+
+    If that address was not recorded, return the row's `to` field.
+    """
     if isinstance(row.to_kind, str) and isinstance(row.to_address, str):
         return row.to_address
     return row.to  # A version 1 record, or the name of an external mailbox.
@@ -91,7 +94,7 @@ def thread_rows(posts: Sequence[threads.Post]) -> list[dict[str, Any]]:
 
 
 def lost(abandoned: AbandonedMessage) -> str:
-    """Describe an interrupted message and whether its recipient received it."""
+    """Describe a message whose sending was interrupted, including whether it was delivered."""
     delivered = {True: "yes", False: "no", None: "unknown"}
     return (
         f"message {abandoned.filename} to {abandoned.to}: {_subject(abandoned.subject)}, "

@@ -1,6 +1,6 @@
 """Support for `tessera message send --wake`, which notifies the recipient of new mail.
 
-A failed wake does not affect the message, which stays in the recipient's inbox.
+If the notification fails, the message still stays in the recipient's inbox.
 """
 
 from __future__ import annotations
@@ -13,7 +13,11 @@ from tessera.core.safe_text import visible
 
 
 def notify(recipient: str, sender: str, filename: str, subject: str | None) -> None:
-    """Wake the live endpoint named after the recipient. On failure, print a warning to stderr and return."""
+    """Notify the recipient of new mail by sending a wake (a prompt) to its running session.
+
+    The session is the live wake endpoint that is named after the recipient. A failure only prints a warning
+    to stderr.
+    """
     from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
 

@@ -16,7 +16,7 @@ Command = Callable[..., None]
 
 
 def takes_file(command: Command) -> Command:
-    """Add the `--alerts` option, which works as in `tessera serve`."""
+    """Add the `--alerts` option, which names the rules file as it does for `tessera serve`."""
     return click.option(
         "--alerts",
         "file",

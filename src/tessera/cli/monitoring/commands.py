@@ -39,7 +39,7 @@ def counts(store: Tessera, emit: Any, recount: bool) -> None:
 
 
 def _mention_delayed(store: Tessera) -> None:
-    """Point out queues whose ready tasks cannot be claimed yet."""
+    """Print a hint about each queue that has ready tasks which cannot be claimed yet."""
     for name, queue in store.health().queues.items():
         if queue.ready and queue.oldest_ready_age_seconds is None:
             why = "each waits for a retry, a delay or a limit"
@@ -105,7 +105,7 @@ def _follow(store: Tessera, emit: Any, after: int, limit: int) -> None:
 @options.prints
 @options.takes_store
 def reap(store: Tessera, emit: Any) -> None:
-    """Process overdue work now: expired leases, due retries and parks that have timed out.
+    """Process overdue work now: expired leases, due retries and parked tasks that have timed out.
 
     \b
     Example:

@@ -31,7 +31,7 @@ _TEXT_CHARS: Final = 200
 
 
 class Problem(Struct, frozen=True):
-    """Something that needs the user's attention, with the command that deals with it."""
+    """A problem that needs the user's attention, and the command to run for it."""
 
     type: str  # question, dead, stalled, paused, session or killed
     summary: str
@@ -52,7 +52,7 @@ class Status(Struct, frozen=True):
 
 
 class Row(Struct, frozen=True):
-    """A table row, and the objects that a key press on it acts on."""
+    """A dashboard row: its cells, and the queue, task, question or session that keyboard shortcuts act on."""
 
     id: str  # stays the same across refreshes
     cells: tuple[str, ...]
@@ -100,7 +100,7 @@ class Dashboard(Struct, frozen=True):
 
 
 def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
-    """Read the state of a store, and the live sessions of the repository at `root`."""
+    """Build the dashboard from a store. If `root` is given, include that repository's live agent sessions."""
     counts, queues = store.counts(), store.queues()
     now_us = instant_us(counts.as_of)
     costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
@@ -176,7 +176,10 @@ def _questions(page: models.Questions, now_us: int) -> Iterator[Row]:
 
 
 def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int) -> Iterator[Row]:
-    """Yield one row per cause. A cause with a single, recent task also shows that task's title and worker."""
+    """Yield one row for each group of dead tasks with a similar error.
+
+    If the group has only one task and that task is recent, the row also shows the task's title and worker.
+    """
     recent = store.find_tasks(state="dead", unresolved=True, limit=ROWS_MAX).tasks if groups else []
     tasks = {task.task_id: task for task in recent}
     for group in groups:
@@ -210,7 +213,11 @@ def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
 
 
 def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Row]:
-    """Yield the idle live sessions that are waiting for the user, or those that are not."""
+    """Yield rows for live agent sessions that have no task.
+
+    If `waiting` is true, yield only the sessions that are waiting for the user. Otherwise, yield only the
+    remaining sessions.
+    """
     for entry in idle:
         name = entry.name
         if waiting and entry.waits_for:
@@ -228,7 +235,7 @@ def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
 
 
 def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) -> Iterator[Row]:
-    """Yield the leased tasks with their costs so far, and the workers that stopped responding."""
+    """Yield a row for each leased task, including its cost so far, and for each unresponsive worker."""
     for worker in workers:
         name = worker.worker
         for task in worker.tasks:
@@ -255,7 +262,10 @@ def _queues(
     paused: frozenset[str],
     stalled: Container[str],
 ) -> list[Row]:
-    """Return a row per queue: the busiest first, and the internal queue for agent limits last."""
+    """Return one row per queue, starting with the queue that has the most unfinished tasks.
+
+    The internal queue for agents' budgets and account limits always comes last.
+    """
     cost = {each.name: each.cost_usd for each in costs.queues}
     backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}
     rows = []
@@ -281,7 +291,11 @@ def _dollars(amount: float | None) -> str:
 
 @view
 def _status(dashboard: Dashboard) -> Renderable:
-    """Lay out `tessera status`. Each type of problem is limited separately, so that none hides another."""
+    """Lay out the output of `tessera status`.
+
+    Each type of problem has its own maximum number of rows, so that many problems of one type cannot hide the
+    other types.
+    """
     parts: list[Renderable] = [Text(dashboard.headline), Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()
     for problem in dashboard.status.attention:

@@ -20,7 +20,10 @@ _READ_BYTES: Final = 4_096
 
 
 class Keys:
-    """A context in which key presses are read without echo or Enter. Ctrl-C still interrupts."""
+    """A context manager that reads key presses without echoing them or waiting for Enter.
+
+    Ctrl-C still interrupts the program.
+    """
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -39,11 +42,14 @@ class Keys:
 
     @property
     def has_more(self) -> bool:
-        """True if more keys from the last read are buffered."""
+        """True if key presses have been read from the terminal but not yet returned by `press`."""
         return bool(self._pressed)
 
     def press(self, seconds: float) -> str:
-        """Return the next key's character or name, such as `up`, or an empty string after `seconds`."""
+        """Wait up to `seconds` for a key press, and return the key's character or its name, such as `up`.
+
+        On timeout, return an empty string.
+        """
         if not self._pressed and select.select([self._descriptor], [], [], seconds)[0]:
             data = os.read(self._descriptor, _READ_BYTES)
             if not data:

@@ -55,10 +55,10 @@ class LiveView:
         self._message = self._connection_error = ""
 
     def run(self) -> None:
-        """Run until the user quits.
+        """Run the dashboard until the user quits.
 
-        Questions are answered on the terminal's main screen, where text can be edited and pasted. SIGTERM
-        restores the terminal, as Ctrl-C does.
+        To answer a question, the dashboard switches back to the terminal's normal screen, where text can be
+        edited and pasted. Both SIGTERM and Ctrl-C restore the terminal before exiting.
         """
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         while action := self._watch():
@@ -66,7 +66,11 @@ class LiveView:
             self._due_us = 0
 
     def _watch(self) -> Callable[[], None] | None:
-        """Refresh and handle keys. Return None on quit, or an action that needs the main screen."""
+        """Refresh the dashboard and handle key presses until the user quits or must leave the dashboard.
+
+        Return None if the user quits. Otherwise, return a function for the caller to run on the terminal's
+        normal screen, for example to answer a question.
+        """
         with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
             size: ConsoleDimensions | None = None  # the size that was last drawn
             while True:
@@ -90,15 +94,18 @@ class LiveView:
 
     @property
     def _session(self) -> str:
-        """The live session or task id that `o` opens for the selected row, or an empty string."""
+        """The session name or task id that the `o` key opens for the selected row.
+
+        The string is empty if there is nothing to open.
+        """
         return "" if self._root is None else self._row.session or self._row.task_id
 
     @property
     def _may_pause(self) -> bool:
         """True if the selected row has a queue that can be paused or resumed.
 
-        The queue for agent limits is excluded: pausing it would stop only the budget questions, not the
-        agents.
+        The internal queue for agent limits cannot be paused here. Pausing that queue would not stop the
+        agents: it would only stop their questions about budgets.
         """
         queue = self._row.queue
         return queue in self._dashboard.paused or queue not in ("", agent_limits.QUEUE)
@@ -120,8 +127,9 @@ class LiveView:
     def _keep_selection(self) -> None:
         """Keep the same row selected after a refresh.
 
-        If the row is gone, select the one in its place, unless its details are open. A new question takes the
-        selection if the user has not moved it.
+        If the selected row has disappeared, select the row that is now at the same position. The exception is
+        a row whose details are open, which stays selected. If the user has not moved the selection, a new
+        question is selected automatically.
         """
         rows, old = self._dashboard.rows, self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]

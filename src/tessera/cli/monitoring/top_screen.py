@@ -52,7 +52,11 @@ class Window:
 
 
 def body(dashboard: Dashboard, selected_id: str, width: int) -> tuple[RenderableType, int | None]:
-    """Render the sections with the selected row highlighted, and return that row's line number too."""
+    """Render the dashboard's sections, highlighting the selected row.
+
+    Return the rendered content and the line number of the selected row, or None as the line number if the row
+    is absent.
+    """
     heights = [_HEADING_LINES + len(section.rows) for section in dashboard.sections]
     chosen = None
     for section, start in zip(dashboard.sections, accumulate(heights, initial=0), strict=False):

@@ -10,7 +10,7 @@ from tessera.core.safe_text import visible
 
 
 def _subject(limit: models.QueueLimit | models.InUse | models.PausedStarts) -> str:
-    """Describe what a limit applies to: a resource, a kind or the whole queue."""
+    """Describe what a limit applies to: a resource, a kind of task or the whole queue."""
     return limit.resource or (f"kind {limit.kind}" if limit.kind else "the queue")
 
 
@@ -24,7 +24,10 @@ def _limit(answer: models.QueueLimit) -> Renderable:
 
 
 def held_back(count: int) -> str:
-    """Describe the number of tasks held back by limits. Counting stops at `HELD_BACK_COUNTED_MAX`."""
+    """Format a message that says how many ready tasks are held back by limits.
+
+    The store stops counting at `HELD_BACK_COUNTED_MAX`, so that count is shown with "At least".
+    """
     least = "At least " if count >= HELD_BACK_COUNTED_MAX else ""
     return f"{least}{count} ready {'task is' if count == 1 else 'tasks are'} held back"
 

@@ -51,9 +51,9 @@ def limits() -> None:
 def define(store: Tessera, emit: Any, queue: str, **limit: Any) -> None:
     """Limit a queue, a kind of task or a resource.
 
-    Each call replaces both limits, so a limit that you omit is removed.
+    Each call replaces both the concurrency limit and the rate limit. If you omit one of them, it is removed.
 
-    A resource name that ends in `*` applies to each resource with that prefix.
+    If a resource name ends in `*`, the limits apply to each resource whose name has that prefix.
 
     \b
     Example:

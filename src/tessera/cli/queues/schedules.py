@@ -118,7 +118,7 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
 
 
 def _is_reaped(store: Tessera) -> bool:
-    """Return True if overdue work was processed recently."""
+    """Return True if the reaper, the background job that processes overdue work, ran recently."""
     from tessera.core.timestamps import instant_us
 
     health = store.health()
@@ -161,6 +161,8 @@ def pause(store: Tessera, emit: Any, name: str) -> None:
 def resume(store: Tessera, emit: Any, name: str) -> None:
     """Resume a schedule from its next run.
 
+    Runs that were missed during the pause are skipped.
+
     \b
     Example:
       tessera schedules resume nightly
@@ -175,8 +177,8 @@ def resume(store: Tessera, emit: Any, name: str) -> None:
 def run(store: Tessera, emit: Any, name: str) -> None:
     """Create a task now and print its id.
 
-    The regular runs are not affected. With `--overlap skip`, if the previous task is unfinished, no task is
-    created and that task's id is printed.
+    The regular runs are not affected. If the schedule has `--overlap skip` and its previous task is
+    unfinished, no task is created. The previous task's id is printed instead.
 
     \b
     Example:

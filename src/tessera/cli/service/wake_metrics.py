@@ -14,7 +14,11 @@ TIMEOUT_SECONDS = 0.5  # a hung wake service delays each scrape by this long
 
 
 def wake_gauges() -> Iterator[Gauge]:
-    """Yield the wake service's gauges: none if it has never run, and only `tessera_wake_up` if it is down."""
+    """Yield the metrics of the wake service, which delivers prompts to idle agents.
+
+    If the service's socket does not exist, yield nothing. If the service does not respond, yield only
+    `tessera_wake_up`.
+    """
     path = socket_path()
     if not path.exists():
         return

@@ -15,7 +15,7 @@ REFUSED: Final = "refused"
 
 
 class SubmittedBatch(Struct, frozen=True):
-    """The results of a batch submit, with the task id of each."""
+    """The results of `tessera submit-batch`. `results[i]` belongs to the task `task_ids[i]`."""
 
     task_ids: list[str]
     results: list[models.Receipt | TesseraError]

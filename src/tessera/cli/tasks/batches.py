@@ -193,8 +193,10 @@ def _as_usage_error() -> Iterator[None]:
 
 
 def _with_key(submit: Any) -> Any:
-    """Add the default idempotency key of `tessera submit`. Malformed entries are left for the store to
-    reject.
+    """Add the default idempotency key, `TASK:TOKEN`, to a result that has no key.
+
+    `tessera submit` uses the same default. Malformed entries are not checked here, because the store rejects
+    them.
     """
     if not isinstance(submit, dict) or submit.get("idempotency_key") is not None:
         return submit

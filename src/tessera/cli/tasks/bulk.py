@@ -47,9 +47,10 @@ requeue_options = options.combined(
 def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool, **selection: Any) -> None:
     """Run failed tasks again.
 
-    Pass task ids or the name of one queue, or use the filters. With none of these, it requeues every dead
-    task that has not been requeued or dismissed. `--state cancelled` selects cancelled tasks instead. Each
-    task gets a successor with a new id. In a terminal, it asks for confirmation unless you name tasks.
+    Pass task ids or the name of one queue, or use the filters. Without any of these, the command requeues
+    every dead task that has not been requeued or dismissed. `--state cancelled` selects cancelled tasks
+    instead. Each task is replaced by a successor, which is a new task with a new id. In a terminal, the
+    command asks for confirmation unless you name tasks.
 
     `tessera retry` exits 1 if a task that you named was skipped.
 
@@ -161,8 +162,9 @@ def edit(store: Tessera, emit: Any, to_queue: str | None, **selection: Any) -> N
 def undo(store: Tessera, emit: Any, change_id: str) -> None:
     """Undo a `tasks requeue`, `cancel`, `dismiss` or `edit`.
 
-    Undoing a requeue cancels the new tasks, unless a worker has claimed them. Cancelled tasks are requeued
-    under new ids, dismissed tasks count as failures again, and edited tasks get their previous values back.
+    Undoing a requeue cancels the new tasks, unless a worker has claimed them. Undoing a cancel requeues the
+    tasks under new ids. Undoing a dismiss makes the tasks count as failures again. Undoing an edit restores
+    the previous values.
 
     \b
     Example:
@@ -211,7 +213,11 @@ def _change(
 
 
 def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], result: Any = None) -> Any:
-    """Apply an action in batches under one change id, adding to an earlier `result` if there is one."""
+    """Apply an action to tasks in batches, and return the combined result.
+
+    All batches share one change id, so that they can be undone together. If `result` is given, its change id
+    is reused and the new results are added to it.
+    """
     size = max(len(task_ids), 1) if action == "requeue" else PAGE_MAX  # a requeue orders its own batches
     for start in range(0, len(task_ids), size):
         part = apply(task_ids[start : start + size], change_id=result and result.change_id)
@@ -222,7 +228,7 @@ def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], resu
 
 
 def _merged(first: Any, second: Any) -> Any:
-    """Combine two results of the same change by adding up their counts, lists and dictionaries."""
+    """Combine the results of two batches of one bulk change: add their counts, and join their collections."""
     from msgspec import structs
 
     fields = structs.asdict(first)
@@ -234,7 +240,11 @@ def _merged(first: Any, second: Any) -> Any:
 
 
 def _take_prefixes(store: Tessera, skipped: dict[str, str]) -> list[str]:
-    """Remove unique id prefixes from `skipped` and return the full ids. Ambiguous ones get a new reason."""
+    """Find the keys of `skipped` that are unique prefixes of task ids, and return the full ids.
+
+    `skipped` maps each id that the user gave to the reason why it was skipped, and is modified in place. A
+    unique prefix is removed. For an ambiguous prefix, the reason is replaced by a list of the matching tasks.
+    """
     task_ids = []
     for prefix in list(skipped):
         try:
@@ -297,7 +307,7 @@ def _report_progress(total: int, handled: int) -> None:
 
 
 def _report(emit: Any, result: Any) -> None:
-    """Print a result, and its first warnings on standard error."""
+    """Print a result. If it has warnings, print the first few on standard error."""
     emit(result)
     warnings = list((getattr(result, "warnings", None) or {}).values())
     for warning in warnings[:SAMPLE]:

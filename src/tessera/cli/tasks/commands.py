@@ -119,7 +119,7 @@ def enqueue(store: Tessera, emit: Any, **spec: Any) -> None:
 
 
 class _TaskCommands(click.Group):
-    """The `tasks` group, which also accepts unlisted aliases."""
+    """The `tasks` command group. It also accepts command aliases that the help does not list."""
 
     _ALIASES: Final = {"retry": "requeue", "search": "find", "ls": "list", "get": "show"}
 
@@ -267,7 +267,7 @@ def _mention_successor(store: Tessera, task: models.TaskView) -> None:
 
 
 def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
-    """Wait for a task to end and return it. On timeout, return its current state."""
+    """Wait until a task is done, dead or cancelled, and return the task. On timeout, return it unfinished."""
     while True:
         seconds = min(WAIT_SECONDS_MAX, max(0.0, left()))
         task = store.task(task_id, wait_seconds=seconds, follow=follow)
@@ -298,8 +298,9 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str) -> None:
 def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
     """Run a dead task again, and print its successor's id.
 
-    The successor takes the dead task's place: it keeps its dependencies, finished children, resume inputs
-    and checkpoint, and replaces it in a parent or dependent that is still waiting.
+    The successor is a new task that replaces the dead task. It inherits the dead task's dependencies,
+    finished children, resume inputs and checkpoint. A parent or dependent task that is still waiting now
+    waits for the successor.
 
     \b
     Example:

@@ -1,4 +1,8 @@
-"""Enqueue the tasks of a file: atomically up to 1,000, and in resumable batches above that."""
+"""Enqueue the tasks in a file.
+
+Up to 1,000 tasks are stored atomically. A larger file is stored in batches, and an interrupted run can be
+resumed.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,10 @@ _RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
 
 
 class Mark(click.ParamType[tuple[str, int]]):
-    """The resume point of an interrupted run: its task id prefix and the number of tasks stored."""
+    """The value of `--continue`, which says where to resume an interrupted `enqueue-batch`.
+
+    The value has the prefix of the generated task ids and the number of tasks already stored.
+    """
 
     name = "mark"
 
@@ -53,15 +60,16 @@ def encode_all(tasks: list[FileTask]) -> list[EncodedTask]:
 
 
 class Sender:
-    """Enqueues batches, adding the file's line or row numbers to errors and warnings."""
+    """A helper that enqueues batches of tasks, and adds file line or row numbers to errors and warnings."""
 
     def __init__(self, store: Tessera) -> None:
         self._store = store
         self._warnings = 0
 
     def send(self, batch: list[EncodedTask]) -> list[str]:
-        """Store up to 1,000 tasks atomically and return their ids. Warn about existing tasks with another
-        brief.
+        """Store up to 1,000 tasks atomically and return their ids.
+
+        Print a warning if a task already exists with a different brief (input).
         """
         from tessera.queue.models import EnqueuedBatchElsewise
 
@@ -84,10 +92,11 @@ class Sender:
 
 
 def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) -> Generator[list[str]]:
-    """Store tasks in batches, skipping the first `stored`, and yield each batch's ids.
+    """Store tasks in batches, and yield the task ids of each batch. The first `stored` tasks are skipped.
 
-    If this is interrupted, it prints how to resume. A task without an id gets one from `run` and its position
-    in the file, so resending a batch after an interruption or a lost response creates no duplicates.
+    If interrupted, print how to resume. A task without an id gets an id made of the prefix `run` and the
+    task's position in the file. A batch that is sent again after an interruption or a lost response therefore
+    has the same ids, and creates no duplicates.
     """
     place = ""
     try:

@@ -44,7 +44,10 @@ class Entry(Struct, frozen=True):
 
 
 class TaskHistory(Struct, frozen=True):
-    """A task's entries, oldest first. After a requeue, `task_id` and `state` are those of the latest task."""
+    """A task's history entries, oldest first.
+
+    If the task was requeued, `task_id` and `state` describe the newest task that replaced it.
+    """
 
     task_id: str
     title: str
@@ -55,7 +58,7 @@ class TaskHistory(Struct, frozen=True):
 
 
 class HistoryReader:
-    """Reads a task's history incrementally."""
+    """A reader that returns a task's history incrementally, with only the new entries on each call."""
 
     def __init__(self, store: Tessera, task_id: str) -> None:
         self._store, self._task_id = store, task_id
@@ -64,7 +67,7 @@ class HistoryReader:
         self._incomplete: str | None = None
 
     def read(self) -> TaskHistory:
-        """Return the history with the entries that earlier calls have not returned."""
+        """Return the task's history, omitting the entries that earlier calls already returned."""
         tasks = self._lineage()
         latest = tasks[-1]
         handover = self._store.handover(latest.task_id)
@@ -79,7 +82,10 @@ class HistoryReader:
         )
 
     def _lineage(self) -> list[models.TaskView]:
-        """Return the task with its predecessors and successors, oldest first."""
+        """Return this task and all tasks linked to it by requeues, oldest first.
+
+        These are the tasks that this task replaced, and the tasks that replaced this task.
+        """
         tasks = [self._store.task(self._task_id)]
         with suppress(NotFound, Forbidden):  # removed by retention, or in a queue that the key cannot read
             self._add_predecessors(tasks)
@@ -123,7 +129,11 @@ class HistoryReader:
             yield Entry(task.updated_at, task_id, "dead", None, None if is_shown else task.last_error)
 
     def _events(self, tasks: list[models.TaskView]) -> Iterator[Entry]:
-        """Scan the event log from the cursor to the last change of these tasks."""
+        """Yield history entries for `tasks` from the event log.
+
+        The scan continues where the previous call stopped. It ends at the time when any of the tasks last
+        changed.
+        """
         task_ids, until = {task.task_id for task in tasks}, max(task.updated_at for task in tasks)
         try:
             if self._cursor is None:
@@ -143,7 +153,10 @@ class HistoryReader:
             self._incomplete = "claims and expired leases are shown only to API keys with the admin scope"
 
     def _cursor_before(self, time: str) -> int:
-        """Return a cursor that is at most one page before the first event at `time`."""
+        """Return an event log cursor from which to scan for events at or after `time`.
+
+        The cursor is at most one page before the first such event.
+        """
 
         def is_earlier(cursor: int) -> bool:
             return any(event.at < time for event in self._store.events(cursor, 1))

@@ -58,10 +58,10 @@ def _table_row(result: TaskResult) -> list[str]:
 
 
 def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:
-    """Write CSV with a column for each output field and brief field.
+    """Write CSV with a column for each field of the tasks' outputs and briefs (inputs).
 
-    The header needs all field names, so the results are spooled to a temporary file first. Cells are escaped
-    for spreadsheets unless `raw` is set.
+    The header can be written only once all field names are known, so the results are first saved to a
+    temporary file. Cells are escaped for spreadsheets unless `raw` is set.
     """
     is_terminal = file.isatty()
 
@@ -107,9 +107,10 @@ def _cells(result: TaskResult, outputs: dict[str, None], briefs: dict[str, None]
 
 
 def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
-    """Return a document as `(whole, cells)`.
+    """Convert a JSON document to CSV cells, and return `(whole, cells)`.
 
-    An object whose fields all have columns is spread over `cells`. Any other document goes into `whole`.
+    If the document is an object and all its keys are in `fields`, `cells` has one value per field and `whole`
+    is empty. Otherwise, `whole` has the entire document and the cells are empty.
     """
     if isinstance(document, dict) and document.keys() <= fields.keys():
         return "", [_cell(document.get(name)) for name in fields]

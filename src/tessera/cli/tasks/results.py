@@ -86,9 +86,10 @@ def results(
 def _results(
     store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
 ) -> Iterator[TaskResult]:
-    """Yield the results by state, oldest first, keeping at most one page in memory.
+    """Yield the result of each task, grouped by task state and oldest first within a state.
 
-    Each task's results need a separate request, so several are fetched concurrently.
+    At most one page of tasks is kept in memory. Each task's results need a separate request, so several
+    requests run concurrently.
     """
     from tessera.library.queue_results import result_of
 
@@ -106,7 +107,10 @@ def _results(
 def _tasks(
     store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
 ) -> Iterator[tuple[TaskView, TaskLine | None]]:
-    """Yield each task with its overview entry. Both listings have the same pages."""
+    """Yield each task together with its entry from `store.overview`.
+
+    `store.tasks` and `store.overview` paginate identically, so one cursor is used for both.
+    """
     for state in states:
         after: str | None = None
         while True:

@@ -47,7 +47,7 @@ def count(answer: models.TaskCount) -> Renderable:
 
 @view
 def failures(answer: models.FailureGroups) -> Renderable:
-    """Render a row for each cause."""
+    """Render a row for each group of failed tasks with a similar error."""
     rows = (
         (
             group.count,

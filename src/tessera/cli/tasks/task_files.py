@@ -37,7 +37,11 @@ class TaskFile:
         *,
         raw: bool = False,
     ) -> None:
-        """Wrap a file. `defaults` fill in fields that tasks omit, and `raw` is passed to `Table`."""
+        """Wrap an open file of tasks.
+
+        `defaults` has the values for fields that a task omits. If `raw` is set, CSV cells that were escaped
+        for spreadsheets are not unescaped.
+        """
         self._raw = raw
         self._defaults = defaults
         self.text = TextReader(file, encoding)
@@ -47,7 +51,11 @@ class TaskFile:
 
     @property
     def task_fields_in_briefs(self) -> list[str]:
-        """The names of task fields that ended up in briefs, in the part of the file read so far."""
+        """The names of task options, such as `unique_key`, that were read as part of a brief (the task's
+        input).
+
+        Only the part of the file that has been read so far is considered.
+        """
         names = self._in_briefs if self.table is None else self.table.brief_names
         return sorted(ONLY_BESIDE_A_BRIEF.intersection(names))
 
@@ -69,7 +77,11 @@ class TaskFile:
             raise ValueError(f"invalid JSON: {error}") from error
 
     def _completed(self, document: Any) -> Any:
-        """Apply the defaults. If there is no brief, the fields that are not task fields become the brief."""
+        """Return the task with the default fields filled in.
+
+        If the task has no `brief` (its input), build the brief from all keys that are not task fields. If
+        there are no defaults, the task is returned unchanged.
+        """
         if not self._defaults or not isinstance(document, dict):
             return document
         if "brief" in document:
@@ -91,7 +103,8 @@ def _with_integer_priority(task: Any) -> Any:
 def _is_json(beginning: str) -> bool:
     """Return True if the start of a file looks like JSON.
 
-    A lone scalar counts as JSON, which the store then rejects, unless it is a title above a CSV header.
+    A first line that is only a scalar, such as a number, counts as JSON, and the store later rejects it. The
+    exception is a scalar followed by a CSV header, which is taken as the table's title.
     """
     text = beginning.lstrip()
     if not text or text[0] in "{[":

@@ -1,7 +1,8 @@
-"""Read tasks from CSV as spreadsheets save it, separated by commas, semicolons, tabs or bars.
+"""Read tasks from CSV as spreadsheets save it, separated by commas, semicolons, tabs or vertical bars.
 
-The separator is the one that yields a header row with `queue` and `kind` columns, so it need not be guessed
-from the data. Brief cells stay strings, because numbers and dates have too many formats to parse reliably.
+The separator is not guessed from the data. Each separator is tried until one yields a header row with `queue`
+and `kind` columns. Cells that go into a task's brief (its input) stay strings, because numbers and dates have
+too many formats to parse reliably.
 """
 
 from __future__ import annotations
@@ -124,10 +125,10 @@ def has_header(beginning: str) -> bool:
 
 
 def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
-    """Return the separator, the header's row number and the column names.
+    """Find the header row, and return the separator, the row's number and the column names.
 
-    Columns for the fields in `given` are optional. If no column is required, the first non-empty row is the
-    header.
+    The header needs `queue` and `kind` columns, except for fields in `given`, which have default values. If
+    both fields have defaults and no row names them, the first non-empty row is the header.
     """
     required = REQUIRED - given
     found = _row_naming(REQUIRED, beginning) or (
@@ -143,7 +144,11 @@ def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]
 
 
 def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[str]] | None:
-    """Find the first row that names all `fields`, and return its separator, number and cells."""
+    """Find the first row that has a cell for every name in `fields`.
+
+    Return the separator that splits the row, the row's number and the row's cells, or None if there is no
+    such row.
+    """
     for separator in SEPARATORS:
         rows = _rows(beginning, separator, strict=False)
         for number, cells in islice(rows, TITLE_ROWS_MAX):

@@ -18,7 +18,7 @@ BRIEF_LINES: Final = 40
 
 
 class TitledTasks(models.Tasks, frozen=True):
-    """A page of tasks with their titles by id."""
+    """A page of tasks, plus their titles keyed by task id."""
 
     titles: dict[str, str]
 
@@ -88,7 +88,11 @@ def _task(answer: models.TaskView) -> Renderable:
 
 
 def _state_details(task: models.TaskView) -> dict[str, str | None]:
-    """Return the fields that explain a task's state: what it waits for, its lease or its cancel reason."""
+    """Return the fields that explain a task's state.
+
+    Depending on the state, they show what the task waits for, the task's lease, or why the task was
+    cancelled.
+    """
     waits = {
         "children": f"{task.pending_children} of its children to end",
         "dependencies": f"{task.pending_deps} of its dependencies to end",
@@ -145,7 +149,10 @@ def _lease(answer: models.Lease) -> Renderable:
 
 
 def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
-    """Return the handover's fields, if the claim requested a handover."""
+    """Return display fields for the lease's handover: the notes and other context passed to the worker.
+
+    The result is empty if the claim did not request a handover.
+    """
     if not isinstance(lease.handover, models.Handover):
         return {}
     from tessera.cli.handover.views import facts

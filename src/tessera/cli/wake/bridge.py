@@ -1,4 +1,4 @@
-"""The `tessera wake bridge` command, which turns a store's events into wakes."""
+"""The `tessera wake bridge` command, which turns a store's events into wakes (prompts for idle agents)."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ POLL_SECONDS: Final = 1.0
 def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, once: bool) -> None:
     """Wake agents when a store's events match your rules.
 
-    Each event sends one wake per matching rule, even if the bridge is restarted. The store must already
-    exist.
+    Each event sends one wake per matching rule. Restarting the bridge does not send a wake twice. The store
+    must already exist.
 
     \b
     Example:

@@ -34,7 +34,10 @@ def takes_socket(body: Body) -> Body:
 
 
 def prints(body: Body) -> Body:
-    """Add `--json` and pass the command `emit(result, text)`, which prints in the selected format."""
+    """Add `--json` to a command, and pass the command a function `emit(result, text)`.
+
+    The function prints `result` if the user gave `--json`, and `text` otherwise.
+    """
 
     @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
     @functools.wraps(body)
@@ -55,7 +58,9 @@ def _print_text(result: Any, text: Callable[[], str] | str) -> None:
 
 
 def table(columns: str, rows: Iterable[Iterable[object]], empty: str) -> str:
-    """Format rows as aligned columns with control characters escaped, or return `empty` if there are none."""
+    """Format rows as aligned columns, with control characters escaped. If there are no rows, return
+    `empty`.
+    """
     from tessera.core.safe_text import shortened
 
     headers = columns.split(", ")

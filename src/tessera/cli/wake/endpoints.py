@@ -1,4 +1,4 @@
-"""Commands that manage endpoints: `attach`, `detach` and `run`."""
+"""The `attach`, `detach` and `run` commands, which manage endpoints (the targets that receive wakes)."""
 
 from __future__ import annotations
 
@@ -80,9 +80,10 @@ def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def _warn_of_unknown(repos: list[str]) -> None:
-    """Warn about repositories that gita does not know.
+    """Warn about repositories that are not registered in gita, the tool that Tessera uses to name them.
 
-    The service rejects them, and `wake run` keeps retrying the registration.
+    The wake service refuses to register an endpoint for such a repository, and `wake run` keeps retrying the
+    registration.
     """
     from tessera.wake.gita_registry import user_registry
 
@@ -93,7 +94,7 @@ def _warn_of_unknown(repos: list[str]) -> None:
 
 
 def _current_repo() -> str:
-    """Return gita's name for the repository that contains the current directory."""
+    """Return the name of the current repository, as registered in the `gita` repository manager."""
     from tessera.wake.gita_registry import user_registry
 
     name = user_registry().name_of(Path.cwd())
@@ -186,7 +187,7 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
 def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> None:
     """Detach an endpoint, keeping its undelivered wakes.
 
-    To move a wake to another endpoint, send it again with the same key or use `tessera wake retry`.
+    To move a wake to another endpoint, send the wake again with the same --key, or use `tessera wake retry`.
 
     \b
     Example:

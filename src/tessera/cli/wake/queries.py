@@ -99,7 +99,10 @@ def history(client: Client, emit: Any, states: tuple[str, ...], oldest_first: bo
 
 
 def _legend(messages: list[dict[str, Any]]) -> str:
-    """Return a legend that explains each reason code in the list once."""
+    """Return a legend for the reason codes in `messages`, which say why a wake has not been delivered.
+
+    Each code is explained once.
+    """
     from tessera.wake.delay_reasons import SENTENCES, why, word
 
     codes = dict.fromkeys(word(reason) for item in messages if (reason := why(item)) is not None)

@@ -100,7 +100,10 @@ def send(
 
 
 def _advice_for_agent(name: str) -> str | None:
-    """Return a hint on how to reach a swarm agent, if `name` is a local agent and not a repository."""
+    """Return advice for a user who passed a swarm agent's name where a repository name is expected.
+
+    The advice says how to reach that agent. Return None if `name` is a repository or is not a local agent.
+    """
     from tessera.swarm.agent_names import how_to_reach
     from tessera.wake.gita_registry import user_registry
 
@@ -125,9 +128,9 @@ def _require_deliverable(message_id: str, response: dict[str, Any]) -> None:
 
 
 def _outcome(client: Client, message: dict[str, Any]) -> str:
-    """Describe a wake's state and, if it has not arrived, why.
+    """Describe a wake's state. If the wake has not been delivered, include the reason.
 
-    For a wake queued behind another, the reason is that of the earlier wake.
+    If the wake is queued behind an earlier wake, give the reason why the earlier wake is delayed.
     """
     from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
@@ -165,8 +168,8 @@ def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict
 def ack(client: Client, emit: Any, message_ids: tuple[str, ...], note: str | None, by: str | None) -> None:
     """Acknowledge receipt of wakes.
 
-    In a sandbox that blocks sockets, this writes a file to ./.tessera/acks/ instead, which the service picks
-    up.
+    In a sandbox that blocks sockets, the command writes the acknowledgement to a file in ./.tessera/acks/.
+    The wake service reads it from there.
 
     \b
     Example:
@@ -197,8 +200,8 @@ def ack(client: Client, emit: Any, message_ids: tuple[str, ...], note: str | Non
 def retry(client: Client, emit: Any, message_id: str, endpoint_id: str | None, reason: str | None) -> None:
     """Retry a failed wake.
 
-    Resets the attempt count. If the wake's endpoint has ended, the wake moves to its repository's live
-    endpoint.
+    Resets the attempt count. If the original endpoint has ended, the wake moves to the live endpoint of the
+    same repository.
 
     \b
     Example:

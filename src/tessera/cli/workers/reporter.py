@@ -28,7 +28,10 @@ class TerminalReporter:
         self._agent_outcomes: dict[tuple[str, int], str] = {}  # by task id and attempt
 
     def watch_agent(self, handler: Handler) -> Handler:
-        """Wrap an agent's async handler, so that the line shows when the agent parked or split its task."""
+        """Wrap an agent's async handler to record whether the agent parked (suspended) or split its task.
+
+        The progress line for the attempt then shows that outcome.
+        """
         self._holder = "agent"
 
         async def watched(lease: Lease, context: Context) -> Any:
@@ -42,7 +45,10 @@ class TerminalReporter:
 
     @property
     def result_lost(self) -> bool:
-        """True if a result could not be submitted and no task claimed after it has succeeded."""
+        """True if a task's result could not be submitted.
+
+        The value becomes False again when a task that was claimed later succeeds.
+        """
         return self._lost_claimed_at is not None
 
     def settled(self, report: Report) -> None:
@@ -65,7 +71,7 @@ class TerminalReporter:
         warn(f"could not claim a task ({trouble.code}: {trouble}); retrying")
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
-        """Print that submitting a result is being retried."""
+        """Print that a result could not be submitted and that the worker is retrying."""
         warn(
             f"could not submit task {lease.task_id} (the store is not responding); retrying for up to"
             f" {seconds:.0f} s, even after SIGTERM or Ctrl-C. A second signal discards the result"
