@@ -1,1 +1,1 @@
-"""Authorization: API keys, their grants, and approvals."""
+"""Authorization: API keys, their permissions (grants), and approvals for issuing `public` keys."""

@@ -1,8 +1,9 @@
-"""The caller of an operation, and the checks of its permissions. No check reads the database.
+"""The caller of an operation, and the checks of the caller's permissions. No check reads the database.
 
-A check raises `Forbidden` for a queue or kind outside the key's grant, and when a key tries to resume a task
-that it parked. It raises `ScopeDenied` for a missing effect class, a missing admin scope, or another key's
-lease. The admin scope does not by itself grant any effect class or queue.
+An API key's permissions are called its grant. A check raises `Forbidden` if a queue or task kind is outside
+the grant, or if a key tries to resume a task that the same key parked. A check raises `ScopeDenied` if the
+key lacks an effect class or the admin scope, or uses another key's lease. The admin scope does not by itself
+give access to any effect class or queue.
 
 See docs/decisions/keys.md#permissions.
 """
@@ -27,7 +28,8 @@ if TYPE_CHECKING:
 class Caller(Struct, frozen=True):
     """The identity and permissions behind a request.
 
-    A set that is None places no restriction. A caller without a `key_id` is the store's owner.
+    If `queues`, `kinds` or `effects` is None, all values are allowed. A caller without a `key_id` is the
+    store's owner.
     """
 
     key_id: str | None = None
@@ -63,9 +65,10 @@ def caller_of(key_id: str, grant: ApprovalBody) -> Caller:
 
 
 def sees_workspace(caller: Caller, workspace_id: str | None) -> bool:
-    """Return True if the caller can see items in the given workspace, or in no workspace if it is None.
+    """Return True if the caller can see items in the given workspace.
 
-    A workspace's key sees only that workspace. Admin keys see everything, and other keys see no workspace.
+    A `workspace_id` of None means items outside any workspace. Admin keys see everything. A workspace's key
+    sees only that workspace. All other keys see only items outside any workspace.
     """
     return caller.admin or caller.workspace_id == workspace_id
 
@@ -73,7 +76,8 @@ def sees_workspace(caller: Caller, workspace_id: str | None) -> bool:
 def workspace_filter(caller: Caller) -> str | None:
     """Return the SQL parameter that limits a query to the caller's workspace.
 
-    The value is the workspace id, an empty string for items outside any workspace, or None for no limit.
+    For a workspace's key, the value is the workspace id. For an admin, it is None, which means no limit. For
+    other callers it is an empty string, which selects items outside any workspace.
     """
     return None if caller.admin else caller.workspace_id or ""
 
@@ -125,7 +129,10 @@ def require_store_scope(caller: Caller) -> None:
 
 
 def reject_workspace_queue(workspace_id: str | None) -> None:
-    """Raise `Forbidden` for a workspace's queue, whose tasks can only be claimed through the ordered log."""
+    """Raise `Forbidden` if a queue belongs to a workspace, that is, if `workspace_id` is not None.
+
+    Tasks in a workspace can be claimed only with lite claims, which go through the ordered log.
+    """
     if workspace_id is not None:
         raise Forbidden("this queue belongs to a workspace: use claim-next instead of claim")
 
@@ -161,7 +168,7 @@ def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Seq
 
 
 def may_resume(caller: Caller, parked_by: str | None) -> None:
-    """Raise `Forbidden` if a non-admin key tries to resume a task that it parked."""
+    """Raise `Forbidden` if a non-admin API key tries to resume a task that the same key parked."""
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
         raise Forbidden("the key that parked a task may not resume it")
 

@@ -14,14 +14,16 @@ from tessera.storage.port import Transaction, Verb
 
 
 class Guarded:
-    """An operation that first checks, in the same transaction, that the caller's API key is still valid.
+    """A wrapper that checks that the caller's API key is still valid, then runs an operation.
+
+    The check and the operation share one transaction.
 
     Attributes:
         verb: The wrapped operation.
-        provisional: Nothing relies on the operation's writes until a later operation commits, so the engine
-            need not wait for them to reach the disk.
-        low_priority: Other queued operations run before this one.
-        urgent: The operation is time-critical and runs before others.
+        provisional: True if the engine need not wait for the writes to reach the disk. This is safe when
+            nothing relies on the writes until a later operation commits.
+        low_priority: True if other queued operations should run first.
+        urgent: True if the operation is time-critical and should run before others.
     """
 
     def __init__(
@@ -48,7 +50,8 @@ class Guarded:
     def for_many(self) -> Verb | None:
         """The batched form of the operation, or None if there is none.
 
-        It takes a list of (caller, request) pairs and returns a result or an error object for each.
+        The batched form takes a list of (caller, request) pairs and returns a result or an error object for
+        each pair.
         """
         return None if self._many is None else self._run_many
 

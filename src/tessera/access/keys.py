@@ -21,8 +21,8 @@ from tessera.storage.port import Transaction
 def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueKeyBody) -> IssuedKey:
     """Create an API key and return its secret. Only a hash is stored, so the secret is shown only once.
 
-    A key with the `public` effect class needs an approval from the store's owner for exactly this grant.
-    Issuing the key uses up the approval.
+    A key with the `public` effect class needs an approval from the store's owner for exactly the requested
+    permissions. Issuing the key uses up the approval.
     """
     grants.require_admin(caller)
     grant = _normalize(request)
@@ -56,9 +56,10 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
 
 
 def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: ApprovalBody) -> Approval:
-    """Create a single-use approval for an API key with exactly this grant, valid for one hour.
+    """Create a single-use approval to issue an API key with exactly the given permissions.
 
-    Only the store's owner can do this, on the store's machine.
+    The approval is valid for one hour. Only the store's owner can create one, and only on the store's
+    machine.
     """
     grants.require_owner(caller)
     token = f"approval_{runtime.token()}"
@@ -128,7 +129,10 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
 
 
 def _normalize(request: ApprovalBody) -> ApprovalBody:
-    """Normalize a grant so that equal grants have equal JSON: names sorted and unique, and `*` on its own."""
+    """Normalize a key's permissions, so that equal permissions have identical JSON.
+
+    Each list is sorted and deduplicated. A list that contains `*` is reduced to just `*`.
+    """
     return ApprovalBody(
         queues=[ALL] if ALL in request.queues else sorted(set(request.queues)),
         kinds=[ALL] if ALL in request.kinds else sorted(set(request.kinds)),
@@ -140,7 +144,11 @@ def _normalize(request: ApprovalBody) -> ApprovalBody:
 
 
 def _check_workspace(tx: Transaction, grant: ApprovalBody) -> None:
-    """Check that a grant names an existing workspace exactly when its only scope is `agent:runtime`."""
+    """Validate the workspace in an API key's permissions.
+
+    A key with the `agent:runtime` scope must name an existing workspace and have no other scope. A key
+    without that scope must not name a workspace.
+    """
     if (RUNTIME in grant.scopes) != (grant.workspace_id is not None):
         raise InvalidRequest(f"workspace_id: required with the {RUNTIME} scope, and not allowed without it")
     if grant.workspace_id is None:
@@ -152,5 +160,5 @@ def _check_workspace(tx: Transaction, grant: ApprovalBody) -> None:
 
 
 def _grant_json(grant: ApprovalBody) -> str:
-    """Encode a grant as the JSON that is stored and compared, with fields in the model's order."""
+    """Encode a key's permissions as JSON, for storage and comparison. Fields are in the model's order."""
     return msgspec.json.encode(grant).decode()

@@ -14,7 +14,7 @@ Effects = Annotated[list[EffectClass], Meta(min_length=1, max_length=len(names.E
 
 
 class ApprovalBody(Model, frozen=True):
-    """The grant to approve. It must match the grant that is later passed to `issue_key`."""
+    """The API key permissions to approve. The later `issue_key` request must specify the same permissions."""
 
     queues: Covered = field(default_factory=lambda: [names.ALL])
     kinds: Covered = field(default_factory=lambda: [names.ALL])

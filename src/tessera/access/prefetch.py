@@ -1,4 +1,4 @@
-"""Prefetches the API key check that precedes every operation."""
+"""Prefetch hints for the D1 backend: load in advance the rows needed to check each caller's API key."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ class KeyValidityRow(Row, frozen=True):
 
 
 class ApprovalRow(Row, frozen=True):
-    """An approval for a grant. `key_id` is set once the approval has been used."""
+    """An approval to issue an API key with specific permissions. `key_id` is set once that key is issued."""
 
     grant_json: str
     expires_at: int

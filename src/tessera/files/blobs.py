@@ -33,7 +33,8 @@ class StagedBlob(Struct, frozen=True):
 class BlobStatus(Struct, frozen=True):
     """The result of checking whether a blob is already stored.
 
-    `size` is set if the blob is intact. `damaged` is the id of its upload if it no longer matches its hash.
+    If the blob is intact, `size` is set. If the blob no longer matches its hash, `damaged` is the id of the
+    upload that holds the damaged chunks.
     """
 
     size: int | None = None
@@ -77,7 +78,7 @@ def publish_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: Sta
 
 
 def discard_upload(tx: Transaction, runtime: Runtime, caller: Caller, upload: str) -> None:
-    """Mark a failed upload as expired, so that the next sweep deletes its chunks."""
+    """Mark a failed upload as expired, so that the background cleanup deletes its chunks."""
     known: UploadRow | None = tx.one("upload_named", upload=upload)
     runtime.reach("discard_upload.read")
     if known is not None:

@@ -20,8 +20,9 @@ _BEYOND = 10**_DIGITS_MAX
 def parse_range(header: str | None, size: int) -> tuple[int, int] | None:
     """Return the offset and length that a `Range` header selects, or None for the whole content.
 
-    Raises `RangeNotSatisfiable` if the range starts at or after `size`, or asks for the last 0 bytes. A
-    suffix range of empty content is ignored, because no `Content-Range` header could describe it.
+    Raises `RangeNotSatisfiable` if the range starts at or after `size`, or asks for the last 0 bytes. If the
+    content is empty, a suffix range (`bytes=-n`) is ignored, because no `Content-Range` header could describe
+    the result.
     """
     match = None if header is None else _RANGE.fullmatch(header)
     if match is None:

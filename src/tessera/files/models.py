@@ -17,8 +17,8 @@ OCTETS = names.OCTETS
 class PutBlob(Model, frozen=True):
     """A request to store a blob. The content is sent separately.
 
-    `for_object` marks the content of an object that is being imported. Retention removes such a blob along
-    with the last object version that uses it.
+    Set `for_object` if the blob is the content of an object that is being imported. The retention policy then
+    deletes the blob once no object version uses it.
     """
 
     for_object: bool = False
@@ -114,9 +114,9 @@ class GetObject(ObjectRef, frozen=True):
 
 
 class ListObjects(Model, frozen=True):
-    """A request to list objects by key, in byte order.
+    """A request to list objects, sorted by key in byte order.
 
-    `prefix` has no wildcards. `after` is the last key of the previous page.
+    `prefix` is matched literally, without wildcards. `after` is the last key of the previous page.
     """
 
     bucket: Name

@@ -1,7 +1,7 @@
 """Operations on buckets and their versioned objects.
 
-`put.py` stages a new version's content. It is published here, in the same transaction that updates the
-bucket's totals.
+`put.py` uploads a new version's content in chunks. This module then publishes the version, and updates the
+bucket's object count and size in the same transaction.
 """
 
 from __future__ import annotations
@@ -68,7 +68,9 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
 
 
 def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Buckets:
-    """List buckets by name, with their object counts and the total size of the latest versions."""
+    """List buckets sorted by name. Each has its object count and the total size of its objects' latest
+    versions.
+    """
     grants.require_store_scope(caller)
     rows = tx.all("buckets_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
@@ -135,7 +137,7 @@ def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetOb
 
 
 def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: ListObjects) -> Objects:
-    """List the latest versions of a bucket's objects by key, optionally filtered by a key prefix."""
+    """List the latest version of each object in a bucket, sorted by key. A key prefix can filter the list."""
     grants.require_store_scope(caller)
     bucket = require_bucket(tx, request.bucket)
     rows: list[ObjectRow] = tx.all(
@@ -161,7 +163,10 @@ def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: O
 
 
 def _add_version(tx: Transaction, bucket: int, head: ObjectRow | None, version: ObjectRow) -> None:
-    """Insert an object version, move the object's head to it, and update the bucket's totals."""
+    """Insert an object version, mark it as the latest, and update the bucket's object count and size.
+
+    `head` is the previous latest version, or None for a new object.
+    """
     tx.write("add_object", bucket=bucket, now=version.created_at, **asdict(version))
     if head is None:
         tx.write("add_object_head", bucket=bucket, key=version.key)

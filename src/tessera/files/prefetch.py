@@ -1,4 +1,4 @@
-"""Prefetches the blob that a request names."""
+"""Prefetch hints for the D1 backend: load a blob's row in advance when a request contains its hash."""
 
 from __future__ import annotations
 

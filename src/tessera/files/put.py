@@ -99,7 +99,7 @@ class _Upload:
         return sha256 or self._digest.hexdigest()
 
     def staged(self, sha256: str, damaged: str | None) -> Staged:
-        """Describe the staged content for the publishing step."""
+        """Return a description of the uploaded chunks, for the step that publishes them as a blob."""
         return Staged(sha256, self._size, self._chunks, self.name, damaged)
 
     def _stage_chunk(self, piece: bytes, *, hashed: bool) -> Operation[None]:

@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class BlobRow(Row, frozen=True):
-    """A blob. `upload` identifies its chunks, and is None for the empty blob."""
+    """A blob. `upload` is the id of the upload that holds the blob's chunks, or None if the blob is empty."""
 
     sha256: str
     size: int

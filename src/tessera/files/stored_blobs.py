@@ -1,7 +1,8 @@
 """Helpers for verifying, publishing and cleaning up blobs within a transaction.
 
-A blob's content is the chunks of one upload. Staged chunks never change. Publishing removes the upload from
-the `uploads` table, so the sweep for expired uploads can never delete a blob's chunks.
+A blob's content is stored as the chunks of one upload. Chunks never change once they are written. A
+background cleanup (`sweep`) deletes the chunks of expired uploads that are listed in the `uploads` table.
+Publishing removes the upload from that table, so the cleanup can never delete a blob's chunks.
 
 See docs/decisions/records-and-files.md#uploads-are-staged-in-chunks.
 """
@@ -41,7 +42,10 @@ class Staged(Struct, frozen=True):
 
 
 class Publication(Struct, frozen=True):
-    """Staged content and the existing blob with the same hash, if any, read before the first write."""
+    """The data needed to publish a blob, read before the transaction's first write.
+
+    `staged` is the uploaded content. `known` is the existing blob with the same hash, if any.
+    """
 
     staged: Staged
     known: BlobRow | None
@@ -104,10 +108,13 @@ def prepare(tx: Transaction, staged: Staged) -> Publication:
 
 
 def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_alone: bool) -> None:
-    """Publish staged content as a blob, either in its own right or for an object version.
+    """Publish staged content as a blob.
 
-    If the blob already exists, the redundant upload is left for the sweep to delete. If the existing blob is
-    damaged, the upload replaces it and the damaged chunks are swept instead.
+    `stands_alone` is True for a blob that is stored on its own, and False for the content of an object
+    version.
+
+    If the blob already exists, the redundant upload is marked as expired, and `sweep` deletes it later. If
+    the existing blob is damaged, the upload replaces it, and `sweep` deletes the damaged chunks instead.
     """
     staged, blob = prepared.staged, prepared.known
     if blob is None:
@@ -135,7 +142,8 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
 def sweep(tx: Transaction, runtime: Runtime) -> int:
     """Delete a few chunks of an expired upload.
 
-    Runs as overdue work. Always returns 0, because swept chunks do not count as reaped tasks.
+    The reaper runs this as background maintenance. The return value is the number of tasks reaped, which is
+    always 0 here.
     """
     upload: UploadRow | None = tx.one("upload_left_behind", now=tx.now)
     if upload is None:
@@ -158,7 +166,10 @@ def upload_expired() -> Unavailable:
 
 
 def _intact(tx: Transaction, blob: BlobRow, first: int, length: int, kept: list[bytes]) -> bool:
-    """Return True if a blob matches its hash, appending the bytes of the given range to `kept`."""
+    """Return True if a blob matches its hash.
+
+    While reading the blob, also append `length` bytes starting at offset `first` to `kept`.
+    """
     digest, offset, number = hashlib.sha256(), 0, 0
     while offset < blob.size:
         chunk: ChunkRow | None = tx.one("chunk", upload=blob.upload, chunk=number)

@@ -12,9 +12,10 @@ from tessera.core.limits import BLOB_BYTES_MAX, CHUNK_BYTES_MAX
 
 
 def hash_of(body: bytes | BinaryIO) -> str | None:
-    """Return the hash of in-memory content, or None for a file, which can be read only once.
+    """Return the hash of in-memory content, or None if `body` is a file.
 
-    Raises `InvalidRequest` if in-memory content exceeds the blob size limit.
+    A file can be read only once, so it cannot be hashed before the upload. Raises `InvalidRequest` if
+    in-memory content exceeds the blob size limit.
     """
     if not isinstance(body, bytes):
         return None

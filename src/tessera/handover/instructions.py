@@ -17,7 +17,7 @@ from tessera.storage.port import Transaction
 def set_instructions(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SetInstructions
 ) -> Instructions:
-    """Set the instructions for workers of a queue, or of one kind of its tasks.
+    """Set the instructions for a queue's workers, either for all tasks or for one task kind.
 
     Each worker receives the text once, with its next lease. An empty text removes the instructions. Setting
     the same text again has no effect.
@@ -43,6 +43,6 @@ def set_instructions(
 def instructions(
     tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions
 ) -> QueueInstructions:
-    """Get a queue's instructions: first the general ones, then those for individual kinds."""
+    """Get a queue's instructions: first the general instructions, then those for individual task kinds."""
     queue = tasks.accessible_queue(tx, caller, request.queue)
     return QueueInstructions(handover.all_instructions(tx, queue))

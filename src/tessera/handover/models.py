@@ -26,7 +26,7 @@ NoteText = Annotated[str, Meta(min_length=1, max_length=limits.NOTE_BYTES_MAX)]
 
 
 class AddNote(Model, frozen=True):
-    """A note to add to a task, or to a queue for all of its workers."""
+    """A note to add to a task or a queue. A note on a queue is delivered to all of the queue's workers."""
 
     text: NoteText
     task_id: KnownId | None = None
@@ -91,7 +91,7 @@ class AnswerQuestion(Model, frozen=True):
 
 
 class SetInstructions(Model, frozen=True):
-    """Instructions for the workers of a queue, or of one kind. An empty text removes them."""
+    """Instructions for a queue's workers, optionally for one task kind only. An empty text removes them."""
 
     queue: Name
     text: Annotated[str, Meta(max_length=limits.INSTRUCTIONS_BYTES_MAX)]
@@ -105,7 +105,7 @@ class AskInstructions(Model, frozen=True):
 
 
 class QueueInstructions(Answer, frozen=True):
-    """A queue's instructions, starting with those that apply to all kinds."""
+    """A queue's instructions. Instructions that apply to all task kinds come first."""
 
     instructions: list[Instructions]
 
@@ -118,8 +118,8 @@ class TaskLine(Answer, frozen=True):
     """A summary of a task.
 
     `worker` is the lease holder, or else the last worker that submitted a result. `since` is when the task
-    entered its state. The last note, open question and last error are truncated to 200 characters.
-    `requeued_as` is the successor of a dead or cancelled task.
+    entered its current state. The last note, open question and last error are truncated to 200 characters.
+    `requeued_as` is the task that replaced this one, if this task was requeued.
     """
 
     task_id: str

@@ -25,8 +25,8 @@ from tessera.storage.port import Transaction
 def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Handover:
     """Get the context that a worker inherits with a task.
 
-    It contains the queue's instructions, notes, questions and answers, and the last attempt's progress and
-    checkpoint.
+    The context contains the queue's instructions, any notes, questions and answers, and the last attempt's
+    progress and checkpoint.
     """
     task = tasks.get_task(tx, caller, request.task_id)
     queue = tasks.queue_of(tx, task)
@@ -38,8 +38,8 @@ def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
 def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOverview) -> Overview:
     """List task summaries in the queues that the caller can access, oldest first.
 
-    A summary has the task's title, state, worker and progress, the time it entered its state, and its last
-    note, open question and last error.
+    A summary has the task's title, state, worker and progress, and the time of the last state change. It also
+    has the last note, the open question and the last error.
     """
     rows = queries.page_of_tasks(tx, caller, request)
     page = rows[: request.limit]

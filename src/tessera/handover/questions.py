@@ -77,8 +77,8 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
 def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQuestion) -> Question:
     """Answer a question, regardless of its task's state.
 
-    If the task is parked on the question, it resumes. The API key that asked cannot answer, unless it is an
-    admin key. An answer cannot be changed.
+    If the task is parked waiting for this answer, the task resumes. The API key that asked the question
+    cannot answer it, unless the key is an admin key. An answer cannot be changed.
     """
     document = canonical(request.answer, "answer", INPUT_BYTES_MAX)
     row, task = _get_question(tx, caller, request.question_id)
@@ -150,7 +150,9 @@ def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQu
 
 
 def _get_question(tx: Transaction, caller: Caller, question_id: str) -> tuple[QuestionRow, TaskRow]:
-    """Return a question and its task. Raise `NotFound` if it is missing or hidden from the caller."""
+    """Return a question and its task. Raise `NotFound` if the question is missing or hidden from the
+    caller.
+    """
     numbered = tx.one("question_numbered", question_id=question_id)
     if numbered is None:
         raise NotFound("the question does not exist")
@@ -162,7 +164,10 @@ def _get_question(tx: Transaction, caller: Caller, question_id: str) -> tuple[Qu
 
 
 def _name_of(tx: Transaction, caller: Caller) -> str | None:
-    """Return the name of the caller's API key, its id if it has no name, or None for the store's owner."""
+    """Return the name of the caller's API key, or the key's id if the key has no name.
+
+    Returns None for the store's owner, who has no key.
+    """
     if caller.key_id is None:
         return None
     named = tx.one("name_of_key", key_id=caller.key_id)

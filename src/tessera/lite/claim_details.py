@@ -18,7 +18,8 @@ from tessera.storage.port import Transaction
 def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
     """Build a winning claim's response from its lease, the task's content and the proof.
 
-    If the brief has been damaged since the first response, the task's content is left empty.
+    A repeated request rebuilds the response. If the stored brief has become corrupt by then, the task's
+    content is left empty.
     """
     details = brief_details.of_stored_brief(brief.text)
     contents = leases.contents(tx, task, brief)

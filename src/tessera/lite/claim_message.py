@@ -1,8 +1,9 @@
 """The format of the message that a lite claim appends to the log: exactly twelve fields.
 
 No field can contain user text. Five ids and the idempotency key appear only as commitments, which are hashes
-keyed with the workspace's secret. A reader of the log therefore cannot guess a short id, or tell that two
-workspaces use the same one. The other fields are numbers, a timestamp and a random id.
+keyed with the workspace's secret. Without the secret, a reader of the log cannot recover even a short id by
+guessing, or tell that two workspaces use the same id. The other fields are numbers, a timestamp and a random
+id.
 
 See docs/decisions/lite-claims.md#message-format.
 """
@@ -61,9 +62,10 @@ class LiteClaim(Struct, frozen=True, gc=False):
 
 
 class Commitments:
-    """Computes a workspace's commitments: the hex HMAC-SHA-256 of an id, keyed with the workspace's secret.
+    """Computes commitments: the hashes that replace a workspace's ids in the log.
 
-    The kind of id is hashed too, so an agent and a task with the same name get unrelated commitments.
+    A commitment is the hex HMAC-SHA-256 of an id, keyed with the workspace's secret. The kind of id is hashed
+    too, so an agent and a task with the same name get unrelated commitments.
     """
 
     def __init__(self, secret: bytes) -> None:
@@ -72,11 +74,13 @@ class Commitments:
         self._secret = secret
 
     def of(self, kind: Kind, name: str) -> str:
-        """Return the commitment to an id or idempotency key of the given kind."""
+        """Return the keyed hash (commitment) of `name`, which is an id or idempotency key of the given
+        kind.
+        """
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """Derive the id of a role's topic in the local log, from 48 bits of a commitment to the role."""
+        """Derive the id of a role's topic in the local log, from 48 bits of the keyed hash of `role_id`."""
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 
 
@@ -117,7 +121,7 @@ def claim_message(
 
 
 def encode(claim: LiteClaim) -> bytes:
-    """Encode a claim in its one valid byte form.
+    """Encode a claim as canonical bytes, the only encoding that `decode` accepts.
 
     Raises `InvalidRequest` if a value does not fit the format. The error does not include the value.
     """
@@ -131,8 +135,8 @@ def encode(claim: LiteClaim) -> bytes:
 def decode(message: bytes) -> LiteClaim | None:
     """Decode a claim message, or return None if the bytes are not exactly in the required format.
 
-    Unknown, missing, repeated or reordered fields, alternative spellings of a value, whitespace, and more
-    than one chunk's worth of bytes all make a message invalid.
+    A message is invalid if it has unknown, missing, repeated or reordered fields. It is also invalid if it
+    contains whitespace, encodes a value in a non-canonical way, or exceeds `TOPIC_MESSAGE_BYTES_MAX`.
     """
     found = _MESSAGE.fullmatch(message.decode("ascii", "replace"))
     if found is None or len(message) > TOPIC_MESSAGE_BYTES_MAX:

@@ -1,7 +1,7 @@
-"""The lite claim operations, which reserve a task, append a message to the log and settle the claim.
+"""The lite claim operations, which reserve a task, append a message to the log and record the outcome.
 
-The log is called between two transactions, so it never holds one open. If the process dies midway, it leaves
-a reservation that `recover_claims` finishes.
+The log is called between two transactions, so no transaction stays open while waiting for the log. If the
+process dies midway, the claim stays reserved until `recover_claims` finishes it.
 
 See docs/decisions/lite-claims.md#a-claim-has-three-steps.
 """
@@ -25,7 +25,7 @@ _BUSY = Rejected("rate_limited", retryable=True, retry_after_seconds=MISSED_RETR
 
 
 def claim_next(request: ClaimNext, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Claim the next task in a workspace's queue, trying a few tasks in turn if other agents win them.
+    """Claim the next task in a workspace's queue. If another agent wins that task, try up to a few more.
 
     The task's content is returned only after the claim and its proof are stored. Repeating the request with
     the same idempotency key returns the same response for as long as that response is valid.
@@ -64,9 +64,9 @@ def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
 
 
 def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
-    """Append a claim to the log and settle it according to the winner.
+    """Append a claim's message to the log, determine which claim won the task, and store the outcome.
 
-    Returns None if the log does not show the message in time. `recover_claims` then settles the claim.
+    Returns None if the log does not show the message in time. `recover_claims` then finishes the claim later.
     """
     claim = reserved.claim
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
@@ -87,5 +87,8 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
 
 
 def payer_of(proof: Proof) -> str:
-    """Return the account that paid for a message. A role that lists no accounts trusts only this one."""
+    """Return the account that paid for the message in a proof.
+
+    If a role lists no trusted accounts, only messages from this account are valid.
+    """
     return proof.transaction_id.partition("@")[0]

@@ -83,7 +83,10 @@ def _queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
 
 
 def _dependencies(tx: Transaction, request: LiteTaskSpec, known: dict[str, NamedTask]) -> dict[str, int]:
-    """Return the state of each dependency by id. Raises `NotFound` for a task outside the workspace."""
+    """Return the state of each dependency, keyed by task id.
+
+    Raises `NotFound` if a dependency is not in the workspace.
+    """
     for index, task_id in enumerate(request.depends_on):
         if task_id not in known or known[task_id].workspace_id != request.workspace_id:
             raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")

@@ -119,9 +119,10 @@ def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRo
 
 
 def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AssignQueue) -> WorkspaceQueue:
-    """Permanently assign a queue to a workspace, hiding it from all but that workspace's keys and admins.
+    """Permanently assign a queue to a workspace. Only the workspace's keys and admins can then see the queue.
 
-    The queue must exist and must never have contained a task, because no agent could claim such a task.
+    The queue must exist and must never have contained a task, because agents cannot claim tasks that were
+    added before the assignment.
     """
     grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
@@ -142,7 +143,9 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
 
 
 def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineAgent) -> Agent:
-    """Create an agent, or update its roles, capabilities or active flag. Its current leases are kept."""
+    """Create an agent, or update its roles, capabilities or active flag. The agent keeps its current
+    leases.
+    """
     grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     known = {role.role_id for role in tx.all("roles_of", workspace_id=request.workspace_id)}

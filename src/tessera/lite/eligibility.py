@@ -10,7 +10,10 @@ CLAIM_STATES: Final = ("reserved", "claimed", "missed", "void")
 
 
 def eligible_roles(assigned: Collection[str], requested: Sequence[str] | None) -> frozenset[str]:
-    """Return the roles that an agent claims in: its assigned roles, limited to the requested ones if any."""
+    """Return the roles under which an agent may claim tasks.
+
+    These are the `assigned` roles. If `requested` is not None, only roles that are in both are returned.
+    """
     return frozenset(assigned) if requested is None else frozenset(assigned) & frozenset(requested)
 
 

@@ -20,8 +20,8 @@ from tessera.storage.port import Transaction
 def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
     """List the messages in a role's topic after a sequence number, in a mirror node's format.
 
-    The messages reveal how busy a workspace is, so only its own keys and admin keys can read them. Fails with
-    `unavailable` if the topic is on a network that is not configured.
+    The messages reveal how busy a workspace is, so reading them requires an API key of that workspace or an
+    admin key. Fails with `unavailable` if the topic is on a network that is not configured.
     """
     topic, is_local = yield ReadStep(_TOPIC, request)
     rows = yield from require_log(log, is_local).read(topic.topic_id, request.after, request.limit)
@@ -33,7 +33,10 @@ def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[Top
 def topic_of_role(
     tx: Transaction, runtime: Runtime, caller: Caller, request: TopicRows
 ) -> tuple[RoleTopic, bool]:
-    """Return a role's topic and whether it is in the local log. Raises `NotFound` if it is not visible."""
+    """Return a role's topic, and whether the topic is in the local log.
+
+    Raises `NotFound` if the role does not exist or the caller may not see it.
+    """
     if request.workspace_id is not None:
         workspace_views.require_workspace(tx, caller, request.workspace_id)
     found: list[RoleTopic] = tx.all(
@@ -51,10 +54,10 @@ def topic_of_role(
 def workspace_secret(
     tx: Transaction, runtime: Runtime, caller: Caller, request: WorkspaceRef
 ) -> WorkspaceSecret:
-    """Return the secret that a workspace's ids are hashed with in the log.
+    """Return the secret used to hash a workspace's ids before they are written to the log.
 
-    Anyone who has the secret can link the hashes to ids, so only the store's owner can read it, on the
-    store's machine.
+    Anyone who has the secret can link the hashes to ids. Only the store's owner can read the secret, and only
+    on the store's machine.
     """
     grants.require_owner(caller)
     workspace = workspace_views.require_workspace(tx, caller, request.workspace_id)

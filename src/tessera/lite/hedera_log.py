@@ -1,8 +1,9 @@
 """An ordered log on a Hedera network, written through the SDK and read from a mirror node.
 
-Each message is signed once, so the network accepts it at most once however often it is sent. An uncertain
-outcome is looked up, never resent as a new transaction. A receipt has the sequence number and running hash.
-The mirror node adds the consensus time a few seconds later.
+Each message is signed once, so the network accepts it at most once however often it is sent. If it is unclear
+whether a message arrived, the message is looked up, and is never resent as a new transaction. The network's
+receipt provides the sequence number and running hash. The mirror node provides the consensus time a few
+seconds later.
 
 See docs/decisions/lite-claims.md#on-hedera-a-message-is-signed-once.
 """
@@ -44,21 +45,27 @@ class HederaLog:
         self._runtime = runtime
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Append a message and return a pending proof. Its consensus time is None if the mirror lags.
+        """Append a message and return a pending proof.
 
-        Raises `Unavailable` on failure. Unless the error is `definite`, the message may still be in the topic
-        or arrive later.
+        The proof's consensus time is None if the mirror node does not have the message yet.
+
+        Raises `Unavailable` on failure. If the error's `definite` flag is true, the message was not appended.
+        Otherwise the message may be in the topic or may arrive later.
         """
         check_appendable(topic_id, message)
         return (yield Work(partial(self._append, topic_id, message), outside=True))
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, then poll until the mirror shows every message of its contest."""
+        """Append a claim message, then poll until the mirror node has all messages from `after + 1` to the
+        new one.
+        """
         proof = yield from self.append(topic_id, message)
         return proof, (yield from wait_for_rows(self, topic_id, after, proof.sequence_number))
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """Return a topic's messages after a sequence number, as far as the mirror has them."""
+        """Return a topic's messages after a sequence number. The mirror node may not have the newest ones
+        yet.
+        """
         return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
 
     def payer(self) -> Operation[str]:

@@ -1,4 +1,7 @@
-"""A client for a Hedera mirror node's REST API, the only source of complete messages with their payers."""
+"""A client for a Hedera mirror node's REST API.
+
+This API is the only source that provides both a message's content and the account that paid for it.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,8 @@ _DECODER = msgspec.json.Decoder(_Page)
 def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[TopicMessage]:
     """Read up to `limit` consecutive messages after a sequence number, following pagination.
 
-    Stops at the first gap, because a message that the mirror does not have yet could be the winner.
+    Reading stops at the first gap in the sequence numbers. The earliest claim for a task wins, so skipping a
+    message that the mirror does not have yet could give the task to the wrong claim.
     """
     rows: list[TopicMessage] = []
     while len(rows) < limit:
@@ -65,7 +69,10 @@ class Mirror:
         return self._page(topic_id, limit, sequencenumber=f"gt:{after}")
 
     def since(self, topic_id: str, consensus_timestamp: str) -> list[TopicMessage]:
-        """Return a topic's messages from a consensus time onward, up to `PAGE_MAX` plus one mirror page."""
+        """Return a topic's messages from a consensus time onward.
+
+        The result is limited to `MIRROR_PAGE_MAX + PAGE_MAX` messages.
+        """
         first = self._page(topic_id, MIRROR_PAGE_MAX, timestamp=f"gte:{consensus_timestamp}")
         if not first:
             return first
@@ -110,7 +117,9 @@ class MirrorLog:
         raise InvalidRequest("cannot append messages: a mirror node is read-only")
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """Return a topic's messages after a sequence number, as far as the mirror has them."""
+        """Return a topic's messages after a sequence number. The mirror node may not have the newest ones
+        yet.
+        """
         return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
 
     def make_topic(self) -> Operation[str]:
@@ -119,7 +128,7 @@ class MirrorLog:
         raise InvalidRequest("cannot create a topic: a mirror node is read-only")
 
     def payer(self) -> Operation[str]:
-        """Return the configured account, or the store's local account if there is none."""
+        """Return the configured payer account. If none is configured, return the store's local account."""
         if self._account is not None:
             return self._account
         return (yield from LOCAL.payer())

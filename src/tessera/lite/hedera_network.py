@@ -58,7 +58,10 @@ class Outcome(enum.Enum):
 
 
 class Signed(Struct, frozen=True):
-    """A signed message. It is the same transaction however often it is sent, and to whichever node."""
+    """A signed message, ready to send.
+
+    The network treats every copy as the same transaction, even if the message is resent to a different node.
+    """
 
     for_nodes: list[Any]  # a copy of the transaction signed for each node
     transaction_id: str  # account@seconds.nanoseconds
@@ -104,7 +107,11 @@ class Network:
         self._opened: Future[Any] | None = None
 
     def sign(self, topic_id: str, message: bytes) -> Signed:
-        """Sign a message for sending. Raises a definite `Unavailable` if the network is unreachable."""
+        """Sign a message for sending.
+
+        If the network is unreachable, raises `Unavailable` with `definite=True`, which tells the caller that
+        nothing was sent.
+        """
         client = self._client()
         first = self._message(topic_id, message).freeze_with(client)
         transaction_id, nodes = first.transaction_id, first.node_account_ids
@@ -134,7 +141,8 @@ class Network:
     def submit(self, signed: Signed, attempt: int) -> tuple[Outcome, str]:
         """Send a message once, and return the outcome with the network's status text.
 
-        Each `attempt`, counted from 0, goes to the next node, so that a busy node cannot block the message.
+        `attempt` counts from 0 and selects the node. Each retry goes to a different node in rotation, so that
+        one busy node cannot block the message.
         """
         try:
             signed.for_nodes[attempt % len(signed.for_nodes)].execute(self._client(), wait_for_receipt=False)
@@ -153,9 +161,10 @@ class Network:
         return Outcome.ACCEPTED, "OK"
 
     def placed(self, signed: Signed) -> Placed | None:
-        """Return a message's position from its receipt, or None if no receipt arrives in time.
+        """Wait for a message's receipt and return the message's position in the topic, or None on timeout.
 
-        Raises a definite `Unavailable` if the transaction reached consensus but failed.
+        If the transaction reached consensus but failed, raises `Unavailable` with `definite=True`, which
+        tells the caller that the message is not in the topic.
         """
         query = TransactionGetReceiptQuery().set_transaction_id(signed.for_nodes[0].transaction_id)
         query.set_validate_status(True).set_grpc_deadline(ATTEMPT_SECONDS)
@@ -174,7 +183,7 @@ class Network:
         return Placed(receipt.topic_sequence_number, bytes(receipt.topic_running_hash))
 
     def create_topic(self) -> str:
-        """Create a topic that only the submit key can write to. It has no memo, which would be public."""
+        """Create a topic that only the submit key can write to. No memo is set, because memos are public."""
         transaction = TopicCreateTransaction(submit_key=self._submit_key.public_key())
         try:
             receipt = transaction.execute(self._client(), validate_status=True)
@@ -194,8 +203,8 @@ class Network:
     def _client(self) -> Any:
         """Return the SDK client, creating it on first use.
 
-        Discovering a public network's nodes can take half a minute. That runs in a background thread, and
-        callers get `Unavailable` if it does not finish quickly.
+        Discovering a public network's nodes can take half a minute, so the client is created in a background
+        thread. Raises `Unavailable` if the client is not ready within `ATTEMPT_SECONDS`.
         """
         with self._lock:
             if self._opened is None or (self._opened.done() and self._opened.exception() is not None):

@@ -1,4 +1,4 @@
-"""Idempotency for lite claims: a repeated request gets the original response while that is valid."""
+"""Idempotency for lite claims: a repeated request gets the original response until the response expires."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class ClaimTarget(Struct, frozen=True):
 
     @property
     def scope(self) -> str:
-        """The queue or task that, together with the agent, scopes the idempotency key."""
+        """The queue or task being claimed, as a string. Idempotency keys are unique per agent and scope."""
         return f"queue:{self.queue.name}" if self.task is None else f"task:{self.task.task_id}"
 
 
@@ -48,7 +48,7 @@ def key_hash(request: ClaimRequest) -> str:
 
 
 def body_hash(request: ClaimRequest) -> str:
-    """Hash a request's options, to detect an idempotency key that is reused with different ones."""
+    """Hash a request's options, to detect an idempotency key that is reused with different options."""
     options = {"role_ids": request.role_ids, "lease_seconds": request.lease_seconds}
     return hashlib.sha256(json_text(options).encode()).hexdigest()
 
@@ -56,9 +56,11 @@ def body_hash(request: ClaimRequest) -> str:
 def previous_response(
     tx: Transaction, caller: Caller, target: ClaimTarget, request: ClaimRequest, last: str | None
 ) -> ClaimAnswer | Pending | None:
-    """Return the stored response for an idempotency key, `Pending`, or None if the claim should proceed.
+    """Look up a request's idempotency key, and return the stored response if there is one.
 
-    `last` is this call's own previous claim, if it lost one, which does not block the call.
+    Returns `Pending` if a claim with the same key is in progress, or None if the new claim should proceed.
+    One call may try several tasks in turn. `last` is the id of the claim that this call just lost, if any,
+    and that claim is ignored.
     """
     row: RequestRow | None = tx.one(
         "request_keyed",
@@ -89,7 +91,7 @@ def previous_response(
 def save_request(
     tx: Transaction, target: ClaimTarget, request: ClaimRequest, until: int, **fields: str | None
 ) -> None:
-    """Record the response for an idempotency key, or the claim that is in progress for it."""
+    """Store an idempotency record, which holds either a response or the id of a claim in progress."""
     row = RequestRow(
         workspace_id=target.workspace_id,
         agent_id=request.agent_id,
@@ -106,7 +108,10 @@ def save_request(
 def save_response(
     tx: Transaction, target: ClaimTarget, request: ClaimRequest, answer: StoredResponse
 ) -> None:
-    """Store a response that has no lease: a rejection for a day, and others until their retry time."""
+    """Store a response that grants no lease, so that a repeated request gets the same response.
+
+    A rejection is kept for a day. Any other response is kept for its `retry_after_seconds`.
+    """
     seconds = CLAIM_REPLAY_SECONDS if isinstance(answer, Rejected) else answer.retry_after_seconds
     save_request(
         tx, target, request, tx.now + seconds * SECOND_US, answer=msgspec.json.encode(answer).decode()
@@ -114,7 +119,10 @@ def save_response(
 
 
 def _replay_claim(tx: Transaction, caller: Caller, claim: ClaimRow) -> Claimed | Rejected:
-    """Replay a won claim if its lease is still live and held by the caller's key, or else reject it."""
+    """Return the response of a successful claim again, for a repeated request.
+
+    Returns a rejection instead if the lease has ended or is held by a different API key.
+    """
     task: TaskRow = tx.one("task_numbered", serial=claim.serial)
     is_live = (
         task.state == LEASED

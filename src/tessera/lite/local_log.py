@@ -1,8 +1,8 @@
 """An ordered log in the store's own tables, with the same message format and running hash as Hedera.
 
-It orders the appends of all processes that use the store, and anyone who saved a running hash can detect
-later changes. Unlike a public log it is controlled by the store's operator, so it proves nothing to someone
-who has not saved a hash.
+The log orders the appends of all processes that use the store. Unlike a public log, it could be rewritten by
+the store's operator. Only someone who saved an earlier running hash can detect such a change, so the log
+proves nothing to anyone else.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ MICROSECOND_NS: Final = 1_000
 
 
 class LocalLog:
-    """An `OrderedLog` in the tables of whichever store runs the operation."""
+    """An `OrderedLog` kept in the store's own tables.
+
+    Instances have no state: each method uses the store that runs the calling operation.
+    """
 
     is_local = True
     contests = CONTESTS_PER_CLAIM
@@ -42,10 +45,11 @@ class LocalLog:
         return result[0]
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message and return its contest's messages from the same transaction.
+        """Append a claim message, and return its proof and the messages from `after + 1` to the new one.
 
-        If there are many messages, as for a contest that was abandoned long ago, they are read afterwards so
-        that the writer is not held up.
+        The messages are normally read in the same transaction as the append. There can be many, for example
+        if an earlier claim for the task was abandoned long ago. In that case they are read after the
+        transaction, so that other writes are not delayed.
         """
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))
@@ -59,11 +63,13 @@ class LocalLog:
         return (yield ReadStep(_READ, ReadTopic(topic_id, after, limit)))
 
     def payer(self) -> Operation[str]:
-        """Return the store's local account."""
+        """Return the account id that this store uses in the local log."""
         return (yield ReadStep(_PAYER, Nothing()))
 
     def make_topic(self) -> Operation[str]:
-        """Raise `InvalidRequest`, because local topics are created automatically by their first message."""
+        """Raise `InvalidRequest`, because a local topic is created automatically when a message is first
+        appended.
+        """
         yield from ()
         raise InvalidRequest(
             "the local log creates topics automatically: for Hedera, set TESSERA_LITE_LOG=hedera"
@@ -76,8 +82,8 @@ class LocalLog:
 def append_message(tx: Transaction, runtime: Runtime, caller: Caller, request: AppendMessage) -> AppendResult:
     """Append a message to a topic, creating the topic if needed.
 
-    The consensus time is the transaction's time, or one nanosecond after the latest message in any topic if
-    that is later.
+    The message's consensus time is the transaction's time. If necessary, the time is raised to one nanosecond
+    after the latest message in any topic, so that consensus times always increase.
     """
     (result,) = append_messages(tx, runtime, [(caller, request)])
     return result
@@ -116,7 +122,10 @@ class _Placed(TopicMessageRow, frozen=True):
 
 
 class _TopicTail:
-    """The end of a topic during a batch of appends, with the recent messages that the requests need."""
+    """The in-memory state of one topic during a batch of appends.
+
+    It holds the latest sequence number and running hash, and the recent messages that the requests asked for.
+    """
 
     def __init__(self, tx: Transaction, topic_id: str, requests: Sequence[AppendMessage]) -> None:
         head: TopicRow = tx.one("topic_head", topic_id=topic_id)
@@ -146,7 +155,7 @@ class _TopicTail:
         return [row for row in self._rows if after < row.sequence_number <= through]
 
     def save(self, tx: Transaction) -> None:
-        """Write the topic's new head."""
+        """Write the topic's latest sequence number, consensus time and running hash to the database."""
         last = dict(
             topic_id=self._topic_id,
             sequence_number=self._number,
@@ -183,7 +192,7 @@ def own_account(tx: Transaction, runtime: Runtime, caller: Caller, request: Noth
 
 @lru_cache(maxsize=64)
 def account_of(store_id: str) -> str:
-    """Derive a store's local account id from 48 bits of the hash of its store id."""
+    """Derive a store's account id in the local log, using 48 bits of the SHA-256 of `store_id`."""
     return f"0.0.{int.from_bytes(hashlib.sha256(store_id.encode()).digest()[:6], 'big')}"
 
 

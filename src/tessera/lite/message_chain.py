@@ -11,14 +11,20 @@ from tessera.lite.running_hash import GENESIS, VERSION, entity, nanoseconds, run
 
 
 class Break(Struct, frozen=True):
-    """The first row at which a topic's hash chain is invalid. `reason` completes the sentence "row N …"."""
+    """The first row at which a topic's hash chain is invalid.
+
+    `reason` describes the problem without a subject, for example "is out of order".
+    """
 
     sequence_number: int
     reason: str
 
 
 class Chain:
-    """A topic's hash chain, with the sequence number, running hash and time of the last verified row."""
+    """A verifier for a topic's hash chain.
+
+    It stores the sequence number, running hash and consensus time of the last row that passed verification.
+    """
 
     __slots__ = ("_topic", "consensus_ns", "running_hash", "sequence_number", "topic_id")
 

@@ -82,8 +82,8 @@ class DefineRole(Model, frozen=True):
 
     `topic_id` is the Hedera topic that receives the role's claims. Omit it when using the local log.
     `accounts` lists the accounts whose messages are valid in that topic, and defaults to the store's payer
-    account. `lease_seconds` is the lease duration for claims that specify none, or null to use the queue's
-    setting.
+    account. `lease_seconds` is the default lease duration for the role's claims. If it is null, the queue's
+    setting applies.
     """
 
     workspace_id: WorkspaceId
@@ -151,7 +151,9 @@ class WorkspaceView(Answer, frozen=True):
 
 
 class LiteTaskSpec(Model, frozen=True):
-    """A request to add a task to a workspace's queue. Its dependencies must be in the same workspace."""
+    """A request to add a task to a workspace's queue. The task's dependencies must be in the same
+    workspace.
+    """
 
     workspace_id: WorkspaceId
     queue_id: Name
@@ -260,7 +262,7 @@ class ListClaims(Model, frozen=True):
 
 
 class ClaimView(Answer, frozen=True):
-    """One attempt to claim a task. `fencing_token` is the token that its lease has, or would have had."""
+    """One attempt to claim a task. `fencing_token` is the token that the lease gets if the claim wins."""
 
     claim_id: str
     workspace_id: str
@@ -302,7 +304,7 @@ class Proof(Answer, frozen=True):
     """The position of a claim's message in the log.
 
     The status is `pending` until the message has been read back and its running hash recomputed. For a log on
-    a network, the consensus time is certain only after that.
+    a network, the consensus time is not certain while the status is `pending`.
     """
 
     status: Literal["pending", "verified"]
@@ -391,9 +393,10 @@ class TopicRows(Model, frozen=True):
 class TopicVerified(Answer, frozen=True):
     """The result of verifying one topic.
 
-    `rows`, `contests` and `claims` count the messages, contests and stored claims that were checked. `unseen`
-    counts claims whose messages the mirror node does not have yet. `finding` is the first problem found, if
-    any. `unread` explains why the topic could not be read, which does not imply that it is invalid.
+    `rows` and `claims` count the messages and stored claims that were checked. `contests` counts the distinct
+    leases that claims competed for. `unseen` counts claims whose messages the mirror node does not have yet.
+    `finding` is the first problem found, if any. `unread` explains why the topic could not be read. An unread
+    topic is not necessarily invalid.
     """
 
     topic_id: str
@@ -415,7 +418,7 @@ class TopicsVerified(Answer, frozen=True):
 
 
 class WorkspaceSecret(Answer, frozen=True):
-    """The secret that a workspace's ids are hashed with in the log, in hex."""
+    """The hex secret used to hash a workspace's ids before they are written to the log."""
 
     workspace_id: str
     secret: str

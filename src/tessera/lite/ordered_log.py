@@ -1,4 +1,7 @@
-"""The interface of the ordered log that decides lite claims, whether local or on a public network."""
+"""The interface of the ordered log, which decides the winner when several lite claims compete for a task.
+
+The log is either in the local store or on a public network.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +22,10 @@ AppendResult: TypeAlias = "tuple[Proof, list[TopicMessage] | None]"
 
 
 class OrderedLog(Protocol):
-    """A set of append-only topics whose messages every reader sees in the same order.
+    """A set of append-only topics. Every reader sees a topic's messages in the same order.
 
     The methods that do I/O are generators of steps, to be called with `yield from` inside another operation.
-    None of them makes a network call during a transaction.
+    No method makes a network call during a transaction.
     """
 
     @property
@@ -31,16 +34,18 @@ class OrderedLog(Protocol):
 
     @property
     def contests(self) -> int:
-        """The number of tasks that one `claim_next` may compete for. Each attempt costs a message."""
+        """The maximum number of tasks that one `claim_next` call may try. Each try appends one message."""
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Durably append a claim message, and return its proof and the messages that decide its contest.
+        """Durably append a claim message, and return `(proof, messages)`.
 
-        These are the topic's messages after `after`, up to and including the new one. They are None if the
-        append succeeded but the log does not show them yet.
+        `messages` holds the topic's messages from `after + 1` up to and including the new message. The caller
+        uses them to determine which claim won the task. `messages` is None if the append succeeded but the
+        log does not show all of them yet.
 
-        Raises `InvalidRequest` unless the message has 1 to 1,024 bytes. Raises `Unavailable` with `definite`
-        false if the outcome is unknown, in which case the message may be in the topic or arrive later.
+        Raises `InvalidRequest` unless the message has 1 to 1,024 bytes. Raises `Unavailable` with
+        `definite=False` if the outcome is unknown, in which case the message may be in the topic or arrive
+        later.
         """
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
@@ -53,10 +58,16 @@ class OrderedLog(Protocol):
         """Release the log's connections."""
 
     def make_topic(self) -> Operation[str]:
-        """Create a topic for a role and return its id, if this log needs topics to be created."""
+        """Create a topic for a role and return the topic's id.
+
+        Raises `InvalidRequest` if the log is read-only or creates topics automatically.
+        """
 
     def payer(self) -> Operation[str]:
-        """Return the account that pays for appends. A role that lists no accounts trusts only this one."""
+        """Return the account that pays for appends.
+
+        If a role lists no trusted accounts, only messages from this account are valid.
+        """
 
 
 class LazyLog:
@@ -70,16 +81,16 @@ class LazyLog:
 
     @property
     def is_local(self) -> bool:
-        """True if the log is kept in the store. Reading this does not open the log."""
+        """True if the log is kept in the store. Reading this property does not open the log."""
         return self._settings().lite_log == "local"
 
     @property
     def contests(self) -> int:
-        """The configured number of tasks that one `claim_next` may compete for."""
+        """The configured maximum number of tasks that one `claim_next` call may try."""
         return self._settings().lite_contests
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, and return its proof and the messages that decide its contest."""
+        """Append a claim message, and return its proof and the messages from `after + 1` to the new one."""
         return self._log().enter(topic_id, message, after)
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
@@ -87,7 +98,7 @@ class LazyLog:
         return self._log().read(topic_id, after, limit)
 
     def make_topic(self) -> Operation[str]:
-        """Create a topic for a role and return its id."""
+        """Create a topic for a role and return the topic's id."""
         return self._log().make_topic()
 
     def payer(self) -> Operation[str]:
@@ -119,10 +130,11 @@ def check_appendable(topic_id: str, message: bytes) -> None:
 def rows_through(
     log: OrderedLog, topic_id: str, after: int, sequence_number: int
 ) -> Operation[list[TopicMessage]]:
-    """Return the messages after `after`, up to and including `sequence_number`.
+    """Return the messages numbered from `after + 1` to `sequence_number`, inclusive.
 
-    To decide a contest, `after` can be any number that the topic had reached before the contest's first
-    message was sent. Raises `Unavailable` if the log does not show all the messages yet.
+    To determine which claim won a task, the result must include every competing claim. So pass as `after` any
+    sequence number that the topic had reached before the first competing claim was sent. Raises `Unavailable`
+    if the log does not show all the messages yet.
     """
     rows: list[TopicMessage] = []
     while after < sequence_number:

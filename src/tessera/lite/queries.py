@@ -17,7 +17,7 @@ from tessera.storage.port import Transaction
 
 
 def workspaces(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Workspaces:
-    """List the workspaces that the caller can see, by id."""
+    """List the workspaces that the caller can see, sorted by id."""
     visible_id = grants.workspace_filter(caller)
     rows = tx.all("workspaces_page", after=request.after or "", only=visible_id, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "workspace_id")

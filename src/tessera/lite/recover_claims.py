@@ -36,7 +36,11 @@ from tessera.storage.port import Transaction
 
 
 class InterruptedClaim(Struct, frozen=True):
-    """An interrupted claim, with its topic's trusted accounts and whether the topic is local."""
+    """A claim that was interrupted between steps.
+
+    `accounts` lists the accounts whose messages are valid in the claim's topic. `is_local` is True if the
+    topic is in the local log.
+    """
 
     claim: ClaimRow
     accounts: list[str]
@@ -44,7 +48,7 @@ class InterruptedClaim(Struct, frozen=True):
 
 
 class RecoveryWork(Struct, frozen=True):
-    """Pending recovery work: claims to settle, and whether any idempotency records have expired."""
+    """Pending recovery work: the interrupted claims, and whether any idempotency records have expired."""
 
     claims: list[InterruptedClaim]
     has_expired_requests: bool
@@ -53,9 +57,10 @@ class RecoveryWork(Struct, frozen=True):
 def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
     """Finish claims that were interrupted at least a minute ago, and verify pending proofs.
 
-    A claim whose message won gets its lease, which the agent can retrieve by retrying with the same
-    idempotency key. A claim whose message never arrived is voided, along with its contest. Claims on a
-    network that is not configured are skipped. Expired idempotency records are deleted.
+    If the log shows that a claim won its task, the lease is granted. The agent can retrieve the lease by
+    retrying with the same idempotency key. If a claim's message never reached the log, the claim is voided,
+    and so are competing claims for the same lease. Claims on a network that is not configured are skipped.
+    Expired idempotency records are deleted.
     """
     work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
     outcomes: Counter[int] = Counter()
@@ -104,7 +109,10 @@ def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
 
 
 def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:
-    """Read a contest's messages up to the claim's own, or to the end of the topic if that is missing."""
+    """Read the messages that may compete with a claim, up to and including the claim's own message.
+
+    If the claim's message is not in the log, read to the end of the topic.
+    """
     rows: list[TopicMessage] = []
     after = claim.after_sequence
     while page := (yield from log.read(claim.topic_id, after)):
@@ -122,7 +130,10 @@ def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) ->
 
 
 def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
-    """Decide how to settle a claim from its contest's rows, which end with its message if that arrived."""
+    """Determine from the log whether a claim's message arrived, and which claim won the task.
+
+    If the claim's message arrived, it must be the last of `rows`.
+    """
     message = decode(claim.message.encode())
     if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):
         return Settle(claim.claim_id, None, None)
@@ -131,7 +142,7 @@ def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -
 
 
 def _proof(row: TopicMessage) -> Proof:
-    """Build a pending proof from a message. `verify_proofs` recomputes its running hash later."""
+    """Build a pending proof from a message. `verify_proofs` checks the proof's running hash later."""
     first = None if row.chunk_info is None else row.chunk_info.initial_transaction_id
     return Proof(
         status="pending",

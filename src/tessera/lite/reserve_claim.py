@@ -46,12 +46,14 @@ _OTHER_LOG: Final = (
 class Reserve(Struct, frozen=True):
     """The input of `reserve_claim`.
 
+    One claim request may try several tasks in turn, with one reservation for each task.
+
     Attributes:
         request: The caller's request.
-        tried: The serial numbers of the tasks that this call has already competed for.
-        last: The id of this call's previous claim.
+        tried: The internal numbers (`serial`) of the tasks that this request has already tried.
+        last: The id of the previous claim made for this request, if any.
         is_local: True if the configured log is the local one.
-        contests: The number of tasks that one call may compete for.
+        contests: The maximum number of tasks that one request may try.
     """
 
     request: ClaimRequest
@@ -64,7 +66,8 @@ class Reserve(Struct, frozen=True):
 class Reserved(Struct, frozen=True):
     """A reserved claim that is ready to be appended to the log.
 
-    `task` is the task's commitment. `accounts` are the trusted accounts, or empty to trust only the payer.
+    `task` is the keyed hash of the task id, as it appears in the log. `accounts` lists the accounts whose
+    messages are valid. If the list is empty, only the store's payer account is trusted.
     """
 
     claim: ClaimRow
@@ -77,7 +80,8 @@ def reserve_claim(
 ) -> Reserved | Pending | ClaimAnswer:
     """Reserve the first task that the agent is eligible for, or return a response without a task.
 
-    A reservation does not lock the task. Other agents can still compete for it, and the log decides.
+    A reservation does not lock the task. Other agents can still compete for the task, and the first valid
+    claim message in the log wins.
     """
     target = _resolve_target(tx, caller, reserve.request)
     if isinstance(target, Rejected):
@@ -210,7 +214,7 @@ def _no_task(tx: Transaction, target: ClaimTarget, reserve: Reserve) -> NoTasks 
 def _build_claim(
     tx: Transaction, runtime: Runtime, caller: Caller, target: ClaimTarget, task: TaskRow, reserve: Reserve
 ) -> Reserved:
-    """Build a claim's row and message. Its contest is the task with its next fencing token."""
+    """Build a claim's database row and log message. The claim competes for the task's next fencing token."""
     request = reserve.request
     required: RequirementRow = tx.one("requirement_numbered", requirement=task.requirement)
     role: RoleRow = tx.one("role_named", workspace_id=target.workspace_id, role_id=required.role_id)

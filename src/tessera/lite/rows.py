@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class WorkspaceRow(Row, frozen=True):
-    """A workspace, with the hex secret that keys its commitments."""
+    """A workspace. `secret` is the hex key used to hash the workspace's ids for the log."""
 
     workspace_id: str
     name: str
@@ -70,7 +70,7 @@ class ClaimListRow(ClaimRow, frozen=True):
 
 
 class RequestRow(Row, frozen=True):
-    """The idempotency record of a claim request, with its response or the id of its claim."""
+    """The idempotency record of a claim request. It holds either the stored response or a claim id."""
 
     workspace_id: str
     agent_id: str
@@ -83,7 +83,10 @@ class RequestRow(Row, frozen=True):
 
 
 class TopicRow(Row, frozen=True):
-    """The head of a local topic (None for a new topic), and the values needed to append to it."""
+    """The latest state of a local topic, as needed to append the next message.
+
+    `sequence_number` and `running_hash` describe the last message, and are None for a new topic.
+    """
 
     sequence_number: int | None
     running_hash: bytes | None
@@ -102,7 +105,7 @@ class TopicMessageRow(Row, frozen=True):
 
 
 class RoleTopic(Row, frozen=True):
-    """A role's topic, with its trusted accounts as a JSON array."""
+    """A role's topic. `accounts` is a JSON array of the accounts whose messages are valid in the topic."""
 
     topic_id: str
     workspace_id: str
@@ -111,7 +114,7 @@ class RoleTopic(Row, frozen=True):
 
 
 class PlacedClaim(Row, frozen=True):
-    """A claim's position in the log, with all the values needed to rebuild its message."""
+    """A claim's position in the log, with all the values needed to rebuild the claim's message."""
 
     claim_id: str
     state: int

@@ -1,4 +1,4 @@
-"""The last step of a lite claim: lease the task if the claim won, or record that it did not.
+"""The last step of a lite claim: lease the task if the claim came first in the log, or record the loss.
 
 The task's content is revealed only in this transaction or a later one.
 """
@@ -30,9 +30,12 @@ LossReason = Literal["lost", "gone", "unauthorized", "inactive_agent"]
 
 
 class Settle(Struct, frozen=True):
-    """The input of `settle_claim`: a claim, its proof, and the id of the claim that won the contest.
+    """The input of `settle_claim`.
 
-    `proof` is None if the message is known not to be in the log.
+    Attributes:
+        claim_id: The claim to finalize.
+        proof: The position of the claim's message in the log, or None if the message is known to be absent.
+        winner: The id of the claim that won the task according to the log, if any.
     """
 
     claim_id: str
@@ -41,7 +44,10 @@ class Settle(Struct, frozen=True):
 
 
 class Settled(Struct, frozen=True):
-    """A claim's final state, with its response if it won or the reason if it did not."""
+    """A claim's final state.
+
+    If the claim got the lease, `answer` is the response for the agent. Otherwise `why` gives the reason.
+    """
 
     state: int
     answer: Claimed | None = None
@@ -49,11 +55,11 @@ class Settled(Struct, frozen=True):
 
 
 def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
-    """Store a claim's proof, and lease the task if the claim won and its contest is still open.
+    """Finalize a claim: store its proof, and lease the task if the claim won and the task is still available.
 
-    If the winner may no longer hold the lease, or the claim's message never arrived, the contest is voided.
-    That increments the task's fencing token, so that no late message can win it. A claim that is already
-    settled is left unchanged.
+    If the winning claim can no longer be given the lease, or the claim's message never reached the log, the
+    task's fencing token is incremented. Every message for the previous token is then void, so a late message
+    cannot win the task. A claim that is already final is left unchanged.
     """
     claim: ClaimRow = tx.one("claim_named", claim_id=settle.claim_id)
     if claim.state != RESERVED:
@@ -112,7 +118,7 @@ def _loss_reason(
 
 
 def _request(tx: Transaction, claim: ClaimRow) -> RequestRow | None:
-    """Return the claim's idempotency record, or None if that now refers to another claim."""
+    """Return the claim's idempotency record, or None if the record is gone or now refers to another claim."""
     request: RequestRow | None = tx.one(
         "request_keyed",
         workspace_id=claim.workspace_id,

@@ -1,4 +1,4 @@
-"""Check a topic page by page: its hash chain, its winners, and their agreement with the stored claims.
+"""Check a topic page by page: verify the hash chain, and compare the messages with the stored claims.
 
 Each check returns a description of the first problem that it finds, or None.
 """
@@ -30,7 +30,9 @@ class TopicCheck:
         self._logged: list[LiteClaim | None] = []
 
     def rows(self, page: Sequence[TopicMessage]) -> str | None:
-        """Verify a page's hash chain and record its winners. Return the first problem, or None."""
+        """Verify a page's hash chain, and record which claims won a lease. Return the first problem, or
+        None.
+        """
         broken = self.chain.follow(page)
         if broken is not None:
             return f"row {broken.sequence_number} {broken.reason}"
@@ -57,7 +59,10 @@ class TopicCheck:
         return None
 
     def end(self, sequence_number: int, running_hash: bytes | None) -> str | None:
-        """Compare the last row read with the topic's stored head. Return the mismatch, or None."""
+        """Check that the last row read matches the topic's recorded last sequence number and running hash.
+
+        Return a description of the mismatch, or None.
+        """
         last = self.chain.sequence_number
         if last < sequence_number:
             return f"row {last + 1} is missing: the topic ends at row {sequence_number}"
@@ -68,7 +73,10 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that every winner in the current page is a known claim. Return the first problem, or None."""
+        """Check that every winning claim in the current page is among the `known` claim ids.
+
+        Return the first problem, or None.
+        """
         for claim_id in self.contested:
             if claim_id not in known:
                 return f"claim {claim_id} won according to the log, but is not in the store"

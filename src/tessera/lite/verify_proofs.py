@@ -82,7 +82,11 @@ def _verify_topic(topic_id: str, ordered_log: OrderedLog) -> Operation[int]:
 def _check_proofs(
     chain: Chain, proofs: list[PendingProof], ordered_log: OrderedLog
 ) -> Operation[tuple[list[VerifiedProof], bool]]:
-    """Return the proofs that match the log, and whether the chain was verified up to the last of them."""
+    """Verify a topic's hash chain up to the last of `proofs`, and return `(matching, is_complete)`.
+
+    `matching` lists the proofs that agree with the log. `is_complete` is False if verification stopped early,
+    because messages are not available yet or the chain is broken.
+    """
     wanted = {proof.sequence_number: proof for proof in proofs}
     last = proofs[-1].sequence_number
     found: list[VerifiedProof] = []
@@ -128,7 +132,7 @@ def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 
 
 def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
-    """Return a topic's next pending proofs, and the position from which to verify them."""
+    """Return the next page of a topic's pending proofs, and the last verified position before that page."""
     grants.require_admin(caller)
     proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)
     if not proofs:

@@ -1,4 +1,4 @@
-"""Verify whole topics: their hash chains, their winners, and the stored claims that refer to them."""
+"""Verify whole topics: check each hash chain, and compare the winning claims with the stored claims."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ class LocatedTopic(Struct, frozen=True):
 def verify_topics(
     topic_id: str | None, log: OrderedLog, progress: ProgressCallback
 ) -> Operation[TopicsVerified]:
-    """Verify one topic, or those of all roles, from the first message.
+    """Verify the given topic, or the topic of every role, starting from the first message.
 
-    Recomputes the running hashes and winners and compares them with the stored claims. Local topics are
-    always read from the store, whatever `log` is. Progress is reported after each page. Raises `NotFound` if
-    no role uses `topic_id`.
+    Recomputes the running hashes and which claim won each lease, and compares the results with the stored
+    claims. Local topics are always read from the store, whatever `log` is. Progress is reported after each
+    page. Raises `NotFound` if no role uses `topic_id`.
     """
     topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
@@ -124,9 +124,10 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
 
 
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
-    """Check claims that refer to rows past the end of the topic.
+    """Check claims that refer to rows past the end of the topic, and return `(count, problem)`.
 
-    Returns their number if all are pending, or a problem if one was verified and its row is now missing.
+    If every claim's proof is still pending, `count` is the number of claims and `problem` is None. If a proof
+    was already verified, its row has gone missing: `count` is 0 and `problem` describes the missing row.
     """
     for claim in claims:
         if claim.proof_status != PENDING:
@@ -147,7 +148,7 @@ def topics_to_verify(
 
 
 def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> TopicRow:
-    """Return the head of a topic in the local log."""
+    """Return the latest sequence number and running hash of a topic in the local log."""
     grants.require_admin(caller)
     return tx.one("topic_head", topic_id=request)
 
@@ -161,7 +162,10 @@ def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 def claims_placed(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SequenceRange
 ) -> list[PlacedClaim]:
-    """List the claims in a range of a topic, with the values needed to rebuild their messages."""
+    """List the claims whose messages lie in a range of sequence numbers.
+
+    Each row includes the values needed to rebuild the claim's message.
+    """
     grants.require_admin(caller)
     return tx.all(
         "claims_placed",
@@ -173,7 +177,7 @@ def claims_placed(
 
 
 def claims_known(tx: Transaction, runtime: Runtime, caller: Caller, request: list[str]) -> set[str]:
-    """Return those of the given claim ids that exist."""
+    """Return the subset of the given claim ids that exist in the store."""
     grants.require_admin(caller)
     return {row.value for row in tx.all("claims_known", claim_ids=json_text(request))}
 

@@ -1,11 +1,14 @@
-"""Determine the winner of a claim from the log alone, so that every reader reaches the same result.
+"""Determine which claim wins a task, using only the log, so that every reader reaches the same result.
 
-A contest is identified by a task's commitment and the fencing token of its next lease. The valid message with
-the lowest sequence number wins. A message is valid if it is a well-formed claim in one chunk, was paid for by
-an account that the role trusts, and reached the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A
-claim that has not arrived by then can therefore be abandoned safely.
+Claims compete if they have the same hashed task id and the same fencing token. A set of competing claims is
+called a contest. In each contest, the valid message with the lowest sequence number wins.
 
-After a lease expires, the next lease has a higher token, so earlier messages cannot win the new contest.
+A message is valid if it is a well-formed claim in one chunk, and an account that the role trusts paid for it.
+The message must also reach the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A claim that misses
+this deadline can never win, so it can be abandoned safely.
+
+After a lease expires, the next lease has a higher fencing token, so earlier messages cannot win the task
+again.
 """
 
 from __future__ import annotations
@@ -42,13 +45,18 @@ def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
 
 
 class Winners:
-    """Tracks the winner of each contest in a topic. Claims can be added in any order and more than once."""
+    """Tracks the winning claim for each pair of task and fencing token in a topic.
+
+    Claims can be added in any order and more than once.
+    """
 
     def __init__(self) -> None:
         self.found: dict[Contest, Won] = {}
 
     def see(self, sequence_number: int, claim: LiteClaim) -> bool:
-        """Record a valid claim, and return True if it is the earliest one seen for its contest."""
+        """Record a valid claim. Return True if it is the earliest claim so far for its task and fencing
+        token.
+        """
         contest = (claim.task, claim.fencing_token)
         best = self.found.get(contest)
         if best is not None and best.sequence_number <= sequence_number:
@@ -58,9 +66,9 @@ class Winners:
 
 
 def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Contest, Won]:
-    """Return the winner of every contest in a topic's rows, which may be unordered or repeated.
+    """Return the winning claims in `rows`, keyed by hashed task id and fencing token.
 
-    `trusted` lists the accounts that the topic's role trusts.
+    The rows may be unordered or repeated. Only messages paid for by a `trusted` account can win.
     """
     tracker = Winners()
     for row in rows:
@@ -73,7 +81,10 @@ def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Cont
 def winner(
     rows: Iterable[TopicMessage], trusted: Collection[str], task: str, fencing_token: int
 ) -> Won | None:
-    """Return the winner of one contest, or None. The rows must include the contest's first message."""
+    """Return the claim that won the given task and fencing token, or None if there is no valid claim.
+
+    `task` is the hashed task id. `rows` must include the earliest message for this task and token.
+    """
     commitment = task.encode()  # rows without this commitment need not be decoded
     return winners((row for row in rows if commitment in row.message), trusted).get((task, fencing_token))
 

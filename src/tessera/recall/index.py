@@ -1,7 +1,7 @@
 """Maintain the search index of records and objects.
 
-Each write updates the index in its own transaction, and data from before an upgrade is backfilled in batches.
-Indexing never fails a write: unreadable content is indexed by its key only.
+The index is updated in the same transaction as each write. Data that was stored before an upgrade is
+backfilled in batches. Indexing never causes a write to fail: unreadable content is indexed by its key only.
 
 See docs/decisions/recall.md#one-index-for-records-and-objects.
 """
@@ -40,8 +40,8 @@ STEP, DEAD_END = 0, 1
 def index_record(tx: Transaction, row: RecordRow, brief: str = "", together: int = 1) -> None:
     """Index a record's latest version.
 
-    `together` is the number of records in the same write, which share a budget for indexed text. For a
-    tombstone, `brief` is the start of the dead task's brief.
+    `together` is the number of records in the same write. Those records share one size limit for indexed
+    text. If the record describes a dead task, `brief` is the start of that task's brief.
     """
     share = plain_text.share_of(together)
     _index_value(tx, row.store, row.key, row.version, row.value.encode(), brief, share)
@@ -65,10 +65,10 @@ def beginning(tx: Transaction, publication: Publication) -> bytes:
 
 
 def brief_beginning(tx: Transaction, task_id: str) -> str:
-    """Return the start of a task's brief as plain text, or an empty string if it is unreadable.
+    """Return the start of a task's brief as plain text, or an empty string if the brief is unreadable.
 
-    Also returns an empty string for a workspace's task, because any key with the store scope can search this
-    text.
+    The text goes into the search index, which any API key with the store scope can search. A workspace's
+    tasks are private, so the result is also empty for a task in a workspace.
     """
     row: ChunkRow | None = tx.one("brief_beginning", task_id=task_id, bytes=TRIGGER_CHARS_MAX)
     if row is None or not row.bytes:  # SQLite's substr of an empty blob is NULL
@@ -77,20 +77,21 @@ def brief_beginning(tx: Transaction, task_id: str) -> str:
 
 
 def brief_words(start: bytes) -> str:
-    """Return the words that make a tombstone searchable, from the first bytes of the task's brief."""
+    """Extract searchable text from the first bytes of a dead task's brief."""
     extracted = plain_text.of_bytes(start, len(start) < TRIGGER_CHARS_MAX, "application/json", "")
     return f"{extracted.title} {extracted.text}"
 
 
 def needs_backfill(tx: Transaction) -> bool:
-    """Return True if data from before an upgrade still needs to be indexed."""
+    """Return True if data that was stored before an upgrade still needs to be indexed."""
     return tx.one("catch_up_from") is not None
 
 
 def catch_up(tx: Transaction, runtime: Runtime) -> int:
-    """Index the next batch of records or objects from before an upgrade, in key order.
+    """Index the next batch of records or objects that were stored before an upgrade, in key order.
 
-    Runs as overdue work. Always returns 0, because indexed items do not count as reaped tasks.
+    The reaper runs this as background maintenance. The return value is the number of tasks reaped, which is
+    always 0 here.
     """
     row = tx.one("catch_up_from")
     if row is None:
@@ -176,7 +177,7 @@ def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: st
 def reflex_index_statements(
     store: str, key: str, warns: int, text: str
 ) -> list[tuple[str, dict[str, object]]]:
-    """Return the statements, with their parameters, that index a reflex or a tombstone."""
+    """Return the statements, with their parameters, that index a saved step (reflex) or a dead task."""
     params: dict[str, object] = dict(store=store, key=key, warns=warns)
     return [
         ("index_reflex", params | dict(text=indexable(text))),
@@ -190,7 +191,11 @@ def _index_noun(tx: Transaction, noun: NounRow) -> None:
 
 
 def _index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
-    """Index a reflex or a tombstone. A record that no longer is one keeps its row, with empty text."""
+    """Index a record that describes a saved step (reflex) or a dead task.
+
+    `text` is None if the record's value is not valid for that purpose. The index row is then kept, with empty
+    text.
+    """
     params = dict(store=store, key=key, warns=warns)
     tx.write("add_reflex", **params, text=text or "")
     for statement, words in reflex_index_statements(store, key, warns, text or ""):

@@ -1,8 +1,8 @@
 """Normalize text for the search index and split queries into terms.
 
-The database's tokenizer splits text on spaces and punctuation. Before that, case, accents and character width
-are normalized here. Scripts that have no spaces are split into overlapping character pairs (bigrams), so that
-a query matches anywhere within a run of such text.
+This module normalizes case, accents and character width. The database's tokenizer then splits the text on
+spaces and punctuation. Some writing systems, such as Chinese, have no spaces between words. Such text is
+split into overlapping character pairs (bigrams), so that a query can match any part of it.
 
 See docs/decisions/recall.md#tokenizing-any-language.
 """
@@ -82,10 +82,11 @@ def phrases(query: str) -> list[Phrase]:
 
 
 def loosened(terms: list[Phrase]) -> list[Phrase]:
-    """Expand search terms for a query in which any term may match.
+    """Break search terms into smaller terms, for a search in which any one term may match.
 
-    A run in a script without spaces can be a whole sentence, so it is replaced by its bigrams. A compound
-    term, such as a path, is kept and its individual words are added.
+    In a language written without spaces, one term can be a whole sentence, so the term is replaced by its
+    overlapping character pairs (bigrams). A compound term, such as a path, is kept and its individual words
+    are added.
     """
     found: dict[str, Phrase] = {}
     for phrase in terms:
@@ -100,13 +101,16 @@ def loosened(terms: list[Phrase]) -> list[Phrase]:
 
 
 def folded(text: str) -> str:
-    """Normalize text for comparison: fold case and accents, and collapse whitespace and controls."""
+    """Normalize text for comparison.
+
+    Case and accents are folded. Each run of whitespace or control characters becomes one space.
+    """
     plain = _normalize(text)
     return " ".join((plain if plain.isprintable() else _CONTROLS.sub(" ", plain)).split())
 
 
 def parts(words: list[str]) -> list[str]:
-    """Return the distinct trigrams of normalized words, which are used to match misspellings."""
+    """Return the distinct trigrams of normalized words. Trigrams are used to match misspelled words."""
     found = {word[index : index + 3]: None for word in words for index in range(len(word) - 2)}
     return list(found)[:PARTS_PER_QUERY_MAX]
 

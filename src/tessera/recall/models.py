@@ -1,4 +1,4 @@
-"""Request and response models for searching nouns (records and objects) and matching reflexes."""
+"""Request and response models for searching records and objects, and for finding saved steps (reflexes)."""
 
 from __future__ import annotations
 
@@ -30,8 +30,9 @@ class SearchNouns(Model, frozen=True):
 class NounScent(Answer, frozen=True):
     """A search result: a short summary of a record or object.
 
-    The title and summary together have at most 150 tokens, counted as four bytes each. `ref` is `store/key`
-    or `bucket/key`, and either `store` or `bucket` is null. `size` is in bytes.
+    The title and summary together have at most 150 tokens, at four bytes per token. `ref` is `store/key` for
+    a record and `bucket/key` for an object. `bucket` is null for a record, and `store` is null for an object.
+    `size` is in bytes.
     """
 
     ref: str
@@ -53,10 +54,10 @@ class Nouns(Answer, frozen=True):
 
 
 class NounRef(Model, frozen=True):
-    """A reference to a record or object. `place` and `key` are the two halves of its `ref`.
+    """A reference to a record or object. `place` is the name of the record store or bucket.
 
-    If a record store and a bucket have the same name, `home` selects one. By default the bucket is tried
-    first.
+    If a record store and a bucket have the same name, `home` selects which to use. By default the bucket is
+    tried first.
     """
 
     place: Name
@@ -96,7 +97,7 @@ class ReadNoun(NounRef, frozen=True):
 
 
 class NounText(Answer, frozen=True):
-    """A slice of a record's or object's text, which never splits a character.
+    """A slice of the text of a record or object. A slice never splits a character.
 
     `text` has `length` bytes starting at offset `first`, and `size` is the total size. `next` is the offset
     of the next slice, or null at the end.
@@ -112,14 +113,18 @@ class NounText(Answer, frozen=True):
 
 
 class MatchReflex(Model, frozen=True):
-    """A request for reflexes and dead tasks similar to `query`, which describes the work to be done."""
+    """A request to find saved steps (reflexes) and dead tasks. `query` describes the work to be done."""
 
     query: Query
     limit: Scents = limits.SCENTS_DEFAULT
 
 
 class ReflexMatch(Answer, frozen=True):
-    """A saved step whose trigger is similar to the query. `exact` is true if the trigger equals the query."""
+    """A saved step that matches the query.
+
+    The query is compared with the step's trigger, the situation that the step applies to. `exact` is true if
+    the two are equal.
+    """
 
     key: str
     step: Document
@@ -128,7 +133,7 @@ class ReflexMatch(Answer, frozen=True):
 
 
 class DeadEnd(Answer, frozen=True):
-    """A dead task that is similar to the query, with its last error."""
+    """A dead task that is similar to the query. `error` is the task's last error."""
 
     task_id: str
     kind: str
@@ -137,7 +142,7 @@ class DeadEnd(Answer, frozen=True):
 
 
 class Recalled(Answer, frozen=True):
-    """The reflexes (`matches`) and dead tasks (`warnings`) that match a query, most similar first."""
+    """The saved steps (`matches`) and dead tasks (`warnings`) that match a query, most similar first."""
 
     matches: list[ReflexMatch]
     warnings: list[DeadEnd]

@@ -60,9 +60,9 @@ def of_value(value: Any, key: str, bytes_max: int = NOUN_TEXT_BYTES_MAX) -> Extr
 
 
 def of_bytes(beginning: bytes, whole: bool, content_type: str, key: str) -> ExtractedText:
-    """Extract text from the first bytes of a file. `whole` is True if they are the entire file.
+    """Extract text from the first bytes of a file. `whole` is True if `beginning` is the entire file.
 
-    Binary content produces no text and uses the key as its title.
+    For binary content, the text is empty and the title is `key`.
     """
     text = _decoded(beginning, whole, content_type)
     if not text:
@@ -129,7 +129,7 @@ def _of_text(text: str, key: str, bytes_max: int = NOUN_TEXT_BYTES_MAX) -> Extra
 def _of_markdown(text: str, key: str) -> ExtractedText:
     """Extract text from Markdown, taking the title from the front matter or else the first heading.
 
-    The front matter goes at the end of the text, because it is metadata.
+    The front matter is only metadata, so it is moved to the end of the extracted text.
     """
     front = _FRONT_MATTER.match(text)
     metadata = [line(raw) for raw in front[1].splitlines()] if front else []
@@ -168,7 +168,7 @@ def _lines_of(value: Any) -> Iterator[str]:
 
 
 def share_of(nouns: int) -> int:
-    """Return how many bytes of text to index for each item when one call writes `nouns` items."""
+    """Return how many bytes of text to index per item, where `nouns` is the number of items in one write."""
     return min(NOUN_TEXT_BYTES_MAX, BATCH_TEXT_BYTES_MAX // nouns)
 
 

@@ -6,9 +6,9 @@ from tessera.core.rows import Row
 
 
 class NounRow(Row, frozen=True):
-    """The indexed title and text of a record's or object's latest version.
+    """The indexed title and text of the latest version of a record or object.
 
-    `in_bucket` is 1 for an object and 0 for a record. `place` is the name of its bucket or record store.
+    `in_bucket` is 1 for an object and 0 for a record. `place` is the name of the bucket or record store.
     """
 
     in_bucket: int
@@ -28,7 +28,10 @@ class FoundNoun(NounRow, frozen=True):
 
 
 class ReflexRow(Row, frozen=True):
-    """The key of a reflex or tombstone, and the normalized text that queries are compared with."""
+    """An index entry for a saved step (reflex) or a dead task.
+
+    `key` is the record's key. `text` is the normalized text that queries are compared with.
+    """
 
     key: str
     text: str
@@ -51,7 +54,7 @@ class SliceRow(Row, frozen=True):
 
 
 class UnindexedRow(Row, frozen=True):
-    """A record or object from before an upgrade that has not been indexed yet."""
+    """A record or object that was stored before an upgrade and has not been indexed yet."""
 
     place: str
     key: str

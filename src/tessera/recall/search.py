@@ -1,6 +1,7 @@
-"""Read-only operations for searching and reading records and objects, and for matching reflexes.
+"""Read-only operations that search and read records and objects, and look up reflexes.
 
-The index is updated with every write, so results always reflect the latest commit.
+A reflex is a record that maps a situation to the step to take. The index is updated with every write, so
+results always reflect the latest commit.
 """
 
 from __future__ import annotations
@@ -54,8 +55,8 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
     """Search records and objects by text. Results are sorted best first and have at most 150 tokens each.
 
     Results that contain all words of the query come first. If there are too few, results that contain any
-    word are added. If there are none, the words are matched as prefixes. An unknown bucket fails with
-    `not_found`.
+    word are added. If there are still no results, the words are matched as prefixes. An unknown bucket fails
+    with `not_found`.
     """
     grants.require_store_scope(caller)
     if request.bucket is not None:
@@ -141,9 +142,10 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
 
 
 def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: MatchReflex) -> Recalled:
-    """Find reflexes whose trigger resembles the query, and dead tasks with a similar kind, brief or error.
+    """Find saved steps (reflexes) and dead tasks that resemble the query.
 
-    A dead task is omitted once it has been requeued and has succeeded.
+    A reflex matches by its trigger, the situation that it applies to. A dead task matches by its kind, brief
+    or error. A dead task is omitted once it has been requeued and has succeeded.
     """
     grants.require_store_scope(caller)
     query, terms = index_words.folded(request.query), index_words.loosened(index_words.phrases(request.query))
@@ -198,7 +200,10 @@ def _search_result(row: FoundNoun, terms: Sequence[Phrase], best: float) -> Noun
 
 
 def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
-    """Return a noun's bucket (None for a record) and its latest version number. Raises `NotFound`."""
+    """Look up a record or object, and return `(bucket, latest version number)`.
+
+    The bucket is None for a record. Raises `NotFound` if there is no such record or object.
+    """
     if request.home != "store":
         bucket: BucketRow | None = tx.one("bucket_named", name=request.place)
         latest = None if bucket is None else tx.one("object_head", bucket=bucket.bucket, key=request.key)
@@ -214,7 +219,11 @@ def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
 def _candidates(
     tx: Transaction, by_words: str, found: Sequence[Phrase], by_parts: str, misspelt: list[str]
 ) -> list[ReflexRow]:
-    """Find candidates that contain any known query word, or that share trigrams with an unknown word."""
+    """Find the indexed rows that may match a query, for later scoring.
+
+    The statement `by_words` finds rows that contain any of the `found` terms. The statement `by_parts` finds
+    rows that contain trigrams from `misspelt`, which come from query words that are not in the index.
+    """
     rows: list[ReflexRow] = []
     if found:
         rows += tx.all(by_words, phrases=_terms_json(found), limit=SIMILARITY_CANDIDATES_MAX)
@@ -241,7 +250,10 @@ def _match(tx: Transaction, key: str, score: float) -> ReflexMatch | None:
 
 
 def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
-    """Build the warning for a tombstone, or return None if its task was requeued and has succeeded."""
+    """Build the warning about the dead task with id `key`.
+
+    Returns None if the task's record is missing or damaged, or if the task was requeued and has succeeded.
+    """
     value = _value(tx, TOMBSTONES, key)
     if value is None or tx.one("succeeded_since", task_id=key).value:
         return None

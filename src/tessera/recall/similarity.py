@@ -1,4 +1,4 @@
-"""Score the similarity between a query and a reflex's trigger or a dead task, using rapidfuzz.
+"""Score how similar a query is to a saved step (reflex) or a dead task, using rapidfuzz.
 
 See docs/decisions/recall.md#reflexes-and-dead-ends.
 """
@@ -17,7 +17,10 @@ _SEPARATORS = re.compile(r"[\W_]+")
 
 
 def trigger_of(value: Any) -> str | None:
-    """Return a reflex's normalized trigger, or None if the record is not a valid reflex."""
+    """Return the normalized `trigger` field of a saved step (reflex), which queries are compared with.
+
+    Returns None if `value` lacks a `step` field or a non-empty `trigger` string.
+    """
     if not isinstance(value, dict) or "step" not in value:
         return None
     trigger = value.get("trigger")
@@ -27,7 +30,10 @@ def trigger_of(value: Any) -> str | None:
 
 
 def dead_end_of(value: Any, brief: str) -> str | None:
-    """Return a tombstone's normalized kind, error and brief, one per line, or None if it is invalid."""
+    """Return the searchable text for a dead task: its normalized kind, last error and brief, one per line.
+
+    `value` is the record that describes the dead task. Returns None if the record is invalid.
+    """
     if not isinstance(value, dict) or not isinstance(value.get("kind"), str):
         return None
     error = value.get("last_error")
@@ -36,10 +42,10 @@ def dead_end_of(value: Any, brief: str) -> str | None:
 
 
 def best_score(query: str, text: str) -> float:
-    """Score two normalized texts from 0 to 1. Only identical texts score 1.
+    """Score the similarity of two normalized texts from 0 to 1. Only an exact match scores 1.
 
     The score is the mean of rapidfuzz's token set ratio and token sort ratio. If `text` has several lines,
-    the best line counts.
+    each line is scored separately and the highest score is returned.
     """
     return max(_score(query, line) for line in text.split("\n"))
 
@@ -57,8 +63,9 @@ def _score(query: str, line: str) -> float:
 
 
 def _tokenize(text: str) -> str:
-    """Split normalized text into space-separated words, or bigrams for scripts without spaces.
+    """Split normalized text into space-separated words, so that punctuation and word order barely affect
+    scores.
 
-    This keeps punctuation and word order from affecting the score much.
+    Text in a language written without spaces is split into overlapping character pairs instead.
     """
     return _SEPARATORS.sub(" ", indexable(text)).strip()

@@ -23,7 +23,10 @@ class Scent(Struct, frozen=True):
 
 
 def scent(title: str, key: str, text: str, terms: Sequence[Phrase]) -> Scent:
-    """Summarize a text with its first lines and, if it comes later, the line that best matches the query."""
+    """Summarize a text for a search result, using the text's first lines.
+
+    If the line that best matches the query is not among the first lines, an excerpt of that line is appended.
+    """
     room = _BYTES_MAX - len(title.encode())
     lines = text.split("\n") if text else []
     place, found = _best_line(lines, terms)
@@ -44,14 +47,18 @@ def tokens(title: str, summary: str) -> int:
 
 
 def score(share: float, rank: float, best: float) -> float:
-    """Score a result from 0 to 1, by the fraction of terms it matches and its rank relative to the best."""
+    """Score a search result from 0 to 1.
+
+    `share` is the fraction of query terms that the result matches. `rank` is the result's rank from the
+    index, and `best` is the highest rank among all results.
+    """
     return round(share * (0.5 + 0.5 * (rank / best if best > 0 else 1.0)), 4)
 
 
 def _best_line(lines: Sequence[str], terms: Sequence[Phrase]) -> tuple[int, int]:
-    """Return the index of the first line that matches the most terms, and the number that it matches.
+    """Find the line that matches the most terms, and return `(line index, number of matching terms)`.
 
-    The index is `len(lines)` if no line matches.
+    Ties go to the earliest line. The index is `len(lines)` if no line matches.
     """
     place, most = len(lines), 0
     for number, line in enumerate(lines):
@@ -65,7 +72,10 @@ def _best_line(lines: Sequence[str], terms: Sequence[Phrase]) -> tuple[int, int]
 
 
 def _share(text: str, in_one_line: int, terms: Sequence[Phrase]) -> float:
-    """Return the fraction of terms that a text contains. At least one counts, since the index matched it."""
+    """Return the fraction of `terms` that a text contains.
+
+    The search index already matched the text, so at least one term is always counted.
+    """
     if in_one_line < len(terms):
         normalized = folded(text)
         in_one_line = max(1, sum(phrase.within(normalized) for phrase in terms))

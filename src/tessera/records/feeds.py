@@ -61,7 +61,7 @@ def poll_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: PollFe
 
 
 def feeds(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Feeds:
-    """List feeds by name, each with the cursor of its latest item."""
+    """List feeds sorted by name, each with the cursor of its latest item."""
     grants.require_store_scope(caller)
     rows: list[FeedRow] = tx.all("feeds_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")

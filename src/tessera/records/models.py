@@ -46,9 +46,9 @@ class RecordVersions(Model, frozen=True):
 
 
 class ListRecords(Model, frozen=True):
-    """A request to list records by key, in byte order.
+    """A request to list records, sorted by key in byte order.
 
-    `prefix` has no wildcards. `after` is the last key of the previous page.
+    `prefix` is matched literally, without wildcards. `after` is the last key of the previous page.
     """
 
     store: Name

@@ -40,8 +40,8 @@ def puts(
 ) -> list[RecordVersion | Written | TesseraError]:
     """Apply the writes of several callers in order, and return a result or an error for each caller.
 
-    Each caller's writes are atomic and see those of earlier callers. One caller's error does not affect the
-    others.
+    Each caller's writes are atomic. A caller sees the writes of the callers before it. One caller's error
+    does not affect the other callers.
     """
     heads = Heads(tx, [(write.store, write.key) for _, request in requests for write in _writes(request)])
     decided = [result_or_error(_prepare, tx, caller, request, heads) for caller, request in requests]
@@ -62,9 +62,9 @@ def puts(
 
 
 def put_record(tx: Transaction, runtime: Runtime, caller: Caller, request: PutRecord) -> RecordVersion:
-    """Create a record, or write its next version if `expected_version` is the current one.
+    """Create a record, or write its next version if `expected_version` is the current version.
 
-    Otherwise fails with `version_conflict`, which reports the current version.
+    If the versions differ, fails with `version_conflict`, which reports the current version.
     """
     return only(puts(tx, runtime, [(caller, request)]))
 
@@ -93,7 +93,7 @@ def record_history(tx: Transaction, runtime: Runtime, caller: Caller, request: R
 
 
 def stores(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Stores:
-    """List the record stores that contain records, by name."""
+    """List the record stores that contain records, sorted by name."""
     grants.require_store_scope(caller)
     rows = tx.all("stores_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "value")
@@ -101,9 +101,10 @@ def stores(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
 
 
 def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: ListRecords) -> Records:
-    """List the latest versions of a record store's records by key, optionally filtered by a key prefix.
+    """List the latest version of each record in a record store, sorted by key.
 
-    A page may be shorter than `limit` if the values are large. Use `next` to check for more.
+    A key prefix can filter the list. A page may be shorter than `limit` if the values are large. Use `next`
+    to check for more.
     """
     grants.require_store_scope(caller)
     params = dict(store=request.store, **key_prefixes.page(request.prefix, request.after))
@@ -114,7 +115,10 @@ def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
 def _prepare(
     tx: Transaction, caller: Caller, request: PutRecord | PutRecords, heads: Heads
 ) -> list[RecordRow]:
-    """Validate one caller's writes and return their rows. Updates `heads` only if all of them are valid."""
+    """Validate one caller's writes and return the rows to insert.
+
+    `heads` tracks each record's latest version number, and is updated only if every write is valid.
+    """
     grants.require_store_scope(caller)
     rows = []
     staged: dict[versions.Name, int] = {}  # merged into `heads` after every write has passed

@@ -21,7 +21,10 @@ Name = tuple[str, str]  # a record's store and key
 
 
 class Heads:
-    """The latest version numbers of some records, as stored (`read`) and with pending writes (`now`)."""
+    """The latest version number of each record in a batch, keyed by record store and key.
+
+    `read` holds the numbers as read from the database. `now` also reflects the batch's pending writes.
+    """
 
     def __init__(self, tx: Transaction, names: Sequence[Name]) -> None:
         self.read = _heads(tx, names)
@@ -35,7 +38,10 @@ def reject_reserved_store(store: str) -> None:
 
 
 def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -> None:
-    """Insert the rows of several calls in order, index each record's last version, and update the heads."""
+    """Insert the record versions from several calls, in order.
+
+    Then add each record's newest version to the search index, and store that version's number as the latest.
+    """
     tx.save_all("insert_record", [row for rows in calls for row in rows])
     latest = {(row.store, row.key): (row, len(rows)) for rows in calls for row in rows}
     for row, together in latest.values():

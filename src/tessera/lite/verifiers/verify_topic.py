@@ -143,7 +143,7 @@ def created_ns(stamp: str) -> int:
 
 
 def claim_of(row: Row, message: bytes) -> Row | None:
-    """Return the claim in a row, or None if it is invalid or arrived too late."""
+    """Return the claim in a row, or None if the message is invalid or reached the log too late."""
     chunk = row.get("chunk_info")
     if len(message) > 1024 or (chunk is not None and chunk["total"] != 1):
         return None
@@ -198,7 +198,11 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
 
 
 def documents(path: str, name: str) -> list[Row]:
-    """Read at least one object from JSON Lines, or from JSON documents that list them under `name`."""
+    """Read a list of objects from a JSON or JSON Lines file.
+
+    Each JSON document is either one object, or a wrapper with a list of objects under the key `name`. Raises
+    `Unreadable` if the file has no objects or an object lacks a required field.
+    """
     text = content(path)
     try:
         whole = [json.loads(text)]
@@ -236,7 +240,7 @@ def secret_in(path: str) -> bytes:
 
 
 def find_hash(found: Found, saved: str) -> int:
-    """Return the number of the row that has a saved running hash."""
+    """Return the sequence number of the row whose running hash equals `saved`."""
     if not re.fullmatch("[A-Za-z0-9+/]{64}", saved, re.ASCII):
         raise Unreadable("--last-hash: a running hash is 64 characters of base64")
     for row, _ in found:
@@ -276,7 +280,7 @@ def main(args: argparse.Namespace) -> Iterator[str]:
 
 
 def winner(row: Row, logged: Row, claim: Row | None) -> str:
-    """Format the output line for a contest's winner."""
+    """Format the report line for a claim that won its task."""
     name, token = f"row {row['sequence_number']}: {logged['claim_id']}", logged["fencing_token"]
     if claim is None:
         return f"{name} won task {logged['task']} under token {token}"
