@@ -68,9 +68,7 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
 
 
 def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Buckets:
-    """List buckets sorted by name. Each has its object count and the total size of its objects' latest
-    versions.
-    """
+    """List buckets sorted by name, with object counts and sizes. Only the latest versions count."""
     grants.require_store_scope(caller)
     rows = tx.all("buckets_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")

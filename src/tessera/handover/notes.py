@@ -49,9 +49,7 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
 
 
 def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions) -> list[Note]:
-    """Return the latest notes that were added to a queue rather than to its tasks, oldest first, for the web
-    UI.
-    """
+    """Return a queue's latest notes, oldest first, for the web UI. Notes on tasks are not included."""
     queue = tasks.accessible_queue(tx, caller, request.queue)
     rows = tx.all("newest_notes", serials="[]", queue=queue.queue, limit=NOTES_SHOWN_MAX)
     return [handover.note(row) for row in rows]

@@ -150,9 +150,7 @@ def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQu
 
 
 def _get_question(tx: Transaction, caller: Caller, question_id: str) -> tuple[QuestionRow, TaskRow]:
-    """Return a question and its task. Raise `NotFound` if the question is missing or hidden from the
-    caller.
-    """
+    """Return a question and its task. Raise `NotFound` if the question is missing or not visible."""
     numbered = tx.one("question_numbered", question_id=question_id)
     if numbered is None:
         raise NotFound("the question does not exist")

@@ -74,9 +74,7 @@ class Commitments:
         self._secret = secret
 
     def of(self, kind: Kind, name: str) -> str:
-        """Return the keyed hash (commitment) of `name`, which is an id or idempotency key of the given
-        kind.
-        """
+        """Return the keyed hash (commitment) of `name`, an id or idempotency key of the given kind."""
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:

@@ -143,9 +143,7 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
 
 
 def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineAgent) -> Agent:
-    """Create an agent, or update its roles, capabilities or active flag. The agent keeps its current
-    leases.
-    """
+    """Create an agent, or update its roles, capabilities or active flag. Current leases are kept."""
     grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     known = {role.role_id for role in tx.all("roles_of", workspace_id=request.workspace_id)}

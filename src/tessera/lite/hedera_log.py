@@ -56,16 +56,12 @@ class HederaLog:
         return (yield Work(partial(self._append, topic_id, message), outside=True))
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, then poll until the mirror node has all messages from `after + 1` to the
-        new one.
-        """
+        """Append a claim message, then poll the mirror for all messages from `after + 1` to the new one."""
         proof = yield from self.append(topic_id, message)
         return proof, (yield from wait_for_rows(self, topic_id, after, proof.sequence_number))
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """Return a topic's messages after a sequence number. The mirror node may not have the newest ones
-        yet.
-        """
+        """Return a topic's messages after a sequence number. The mirror may lack the newest messages."""
         return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
 
     def payer(self) -> Operation[str]:

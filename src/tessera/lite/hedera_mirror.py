@@ -117,9 +117,7 @@ class MirrorLog:
         raise InvalidRequest("cannot append messages: a mirror node is read-only")
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """Return a topic's messages after a sequence number. The mirror node may not have the newest ones
-        yet.
-        """
+        """Return a topic's messages after a sequence number. The mirror may lack the newest messages."""
         return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
 
     def make_topic(self) -> Operation[str]:

@@ -67,9 +67,7 @@ class LocalLog:
         return (yield ReadStep(_PAYER, Nothing()))
 
     def make_topic(self) -> Operation[str]:
-        """Raise `InvalidRequest`, because a local topic is created automatically when a message is first
-        appended.
-        """
+        """Raise `InvalidRequest`, because local topics are created automatically on the first append."""
         yield from ()
         raise InvalidRequest(
             "the local log creates topics automatically: for Hedera, set TESSERA_LITE_LOG=hedera"

@@ -151,9 +151,7 @@ class WorkspaceView(Answer, frozen=True):
 
 
 class LiteTaskSpec(Model, frozen=True):
-    """A request to add a task to a workspace's queue. The task's dependencies must be in the same
-    workspace.
-    """
+    """A request to add a task to a workspace's queue. Dependencies must be in the same workspace."""
 
     workspace_id: WorkspaceId
     queue_id: Name

@@ -30,9 +30,7 @@ class TopicCheck:
         self._logged: list[LiteClaim | None] = []
 
     def rows(self, page: Sequence[TopicMessage]) -> str | None:
-        """Verify a page's hash chain, and record which claims won a lease. Return the first problem, or
-        None.
-        """
+        """Verify a page's hash chain and record the winning claims. Return the first problem, or None."""
         broken = self.chain.follow(page)
         if broken is not None:
             return f"row {broken.sequence_number} {broken.reason}"

@@ -54,9 +54,7 @@ class Winners:
         self.found: dict[Contest, Won] = {}
 
     def see(self, sequence_number: int, claim: LiteClaim) -> bool:
-        """Record a valid claim. Return True if it is the earliest claim so far for its task and fencing
-        token.
-        """
+        """Record a valid claim. Return True if it is the earliest so far for its task and fencing token."""
         contest = (claim.task, claim.fencing_token)
         best = self.found.get(contest)
         if best is not None and best.sequence_number <= sequence_number:

@@ -63,8 +63,7 @@ def _score(query: str, line: str) -> float:
 
 
 def _tokenize(text: str) -> str:
-    """Split normalized text into space-separated words, so that punctuation and word order barely affect
-    scores.
+    """Split normalized text into words, so that punctuation and word order barely affect the score.
 
     Text in a language written without spaces is split into overlapping character pairs instead.
     """
