@@ -51,7 +51,10 @@ def json_object(path: Path) -> dict[str, Any]:
 
 
 def with_json(path: Path, after: dict[str, Any]) -> str:
-    """Return the file's text edited to represent `after`. Unchanged values keep their formatting."""
+    """Return the file's text, edited so that it parses to the JSON object `after`.
+
+    Unchanged values keep their formatting. The file itself is not written.
+    """
     return text_of(path) if json_object(path) == after else edited(text_of(path), after)
 
 
@@ -63,7 +66,10 @@ def difference(path: Path, after: str) -> str:
 
 
 def remove(path: Path, below: Path) -> None:
-    """Delete a file and any parent directories that become empty, up to but excluding `below`."""
+    """Delete a file and any parent directories that become empty.
+
+    The directory `below` and its own parents are never deleted.
+    """
     path.unlink()
     for directory in path.parents:
         if directory == below or any(directory.iterdir()):

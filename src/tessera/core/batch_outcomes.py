@@ -17,7 +17,7 @@ def result_or_error(function: Callable[..., Any], *args: Any) -> Any:
 
 
 def only(outcomes: Sequence[Any]) -> Any:
-    """Return the single outcome of a batch of one, or raise it if it is an error."""
+    """Return the only outcome in `outcomes`. If the outcome is a `TesseraError`, raise it instead."""
     (outcome,) = outcomes
     if isinstance(outcome, TesseraError):
         raise outcome

@@ -88,10 +88,10 @@ def canonical(raw: Raw | bytes, where: str, bytes_max: int) -> str:
 
 
 def call_on_fresh_stack(work: Callable[..., Result], *args: Any) -> Result:
-    """Call a function in a new thread and return its result.
+    """Call a function in a new thread, which starts with an empty stack, and return the result.
 
-    A deeply nested document can need half of Python's recursion limit, which is more than the caller's stack
-    may have left.
+    Processing a deeply nested document can need half of Python's recursion limit. The calling thread may not
+    have that much left.
     """
     from concurrent.futures import ThreadPoolExecutor  # imported lazily: rarely needed
 
@@ -208,7 +208,10 @@ def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error:
 
 
 def _number(literal: str) -> object:
-    """Convert a number literal with a fraction or exponent to a value that encodes as in JavaScript."""
+    """Convert a JSON number literal to a value that msgspec will format as JavaScript does.
+
+    This is called only for literals that have a fraction or an exponent.
+    """
     value = float(literal)
     size = abs(value)
     if 1e-5 <= size < INTEGER_MAX and value % 1:
@@ -285,8 +288,8 @@ def _reason(error: Exception) -> str:
 def _document_error(document: bytes, where: str, reason: str) -> InvalidRequest:
     """Build the error for an invalid document, with the path of the first invalid value if possible.
 
-    The path is found with the standard library's parser, which is more lenient than msgspec's. If that finds
-    nothing, the error reports `reason`.
+    The path is found with the standard library's parser, which is more lenient than msgspec's. If no invalid
+    value is found, the error reports `reason` instead.
     """
     import json
 
@@ -367,7 +370,10 @@ def _leaf_fault(value: object) -> str | None:
 
 
 def _error_at(where: str, fault: _Fault) -> InvalidRequest:
-    """Build the error for an invalid value, truncating its path so that the reason always fits."""
+    """Build the error for an invalid value, in the form `path: reason`.
+
+    A long path is truncated so that the reason always fits within the message's length limit.
+    """
     reason = fault[0][: DETAIL_CHARS_MAX // 2]
     path = (where + "".join(reversed(fault[1]))).lstrip(".") or "value"
     room = DETAIL_CHARS_MAX - len(reason) - 2

@@ -1,7 +1,7 @@
-"""Cron expressions as people write them, translated into the subset that CronSim parses.
+"""Translate the cron expressions that people write into the subset that the CronSim library parses.
 
-A schedule stores its expression as it was written. Shorthands and ranges that end on Sunday are translated on
-each use.
+A schedule stores its expression as it was written. Shorthands such as `@daily`, and ranges that end on
+Sunday, are translated each time the expression is used.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ def normalized(cron: str) -> str:
 
 
 def validate(cron: str) -> None:
-    """Raise `InvalidRequest`, with the correction, if an expression cannot be parsed."""
+    """Raise `InvalidRequest` if a cron expression cannot be parsed.
+
+    The message suggests a fix where possible.
+    """
     expression = normalized(cron)
     if expression.startswith("@"):
         raise InvalidRequest(
@@ -61,9 +64,11 @@ def validate(cron: str) -> None:
 
 
 def reject_oversized_steps(cron: str) -> None:
-    """Raise `InvalidRequest` for a step that exceeds its field: `*/90` would run every 60 minutes, not 90.
+    """Raise `InvalidRequest` if a step in a cron expression is larger than its field's range.
 
-    Call this only for a new, valid expression. Stored schedules with such a step must keep running.
+    Such a step is misleading: `*/90` in the minute field would run every 60 minutes, not every 90. Call this
+    only for a valid expression that is not stored yet, because stored schedules with such a step must keep
+    running.
     """
     for field, (name, size, unit) in zip(normalized(cron).split(), _FIELDS, strict=True):
         if (step := _largest_step(field)) > size:
@@ -74,7 +79,7 @@ def reject_oversized_steps(cron: str) -> None:
 
 
 def explained(cron: str) -> str:
-    """Describe in English when a valid expression is due."""
+    """Return an English description of the times that a valid cron expression matches."""
     fields = normalized(cron).split()
     parsed = CronSim(" ".join(fields), _ANY_DATE)
     for index, values in enumerate((parsed.minutes, parsed.hours)):

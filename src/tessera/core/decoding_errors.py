@@ -1,6 +1,6 @@
 """Turn msgspec's decoding errors into messages that say what was expected and where.
 
-The messages never include submitted values, only the name of an unknown field.
+The messages never include submitted values. They may include the name of an unknown field.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ def lone_surrogate(error: Exception, document: bytes) -> str | None:
 
 
 def _bounded(kind: str, side: str, number: str) -> str:
-    """Describe a violated bound on a number or a length, without Python's type names."""
+    """Return a message such as "Must be at most 100" for a number or a length that is out of range."""
     bound = f"{'at most' if side == '<' else 'at least'} {float(number):,.16g}"
     if kind in _COUNTED:
         return f"Must have {bound} {_COUNTED[kind]}{'' if number == '1' else 's'}"
@@ -102,9 +102,10 @@ def _kinds(kinds: str) -> str:
 
 
 def _unknown_field(model: type[Struct], name: str, path: str, elsewhere: Collection[str]) -> tuple[str, str]:
-    """Return the message and path for an unknown field, with a suggestion or the list of valid fields.
+    """Return the error message and path for an unknown field.
 
-    A path that does not exist in the model is really the tail of a strange field name, so neither is shown.
+    The message suggests a similar name or lists the valid fields. An unusual field name can be misread as a
+    name followed by a path. So if `path` does not exist in the model, both `name` and `path` are omitted.
     """
     if not _structs_at(model, path):
         path = name = ""
@@ -136,7 +137,7 @@ def nearest(name: str, names: list[str]) -> str | None:
 
 
 def _field_list(model: type[Struct], path: str, elsewhere: Collection[str]) -> str:
-    """List the fields of the object at a path in parentheses, required fields first."""
+    """List the fields of the object at `path`, in the form `(required: a, b; optional: c)`."""
     fields = [
         field for field in _fields(_structs_at(model, path)) if path or field.encode_name not in elsewhere
     ]

@@ -7,7 +7,10 @@ from collections.abc import Sequence
 
 
 class Histogram:
-    """Counts of values by bucket, and their sum. `bounds` are upper bounds, and the last bucket has none."""
+    """A histogram that keeps a count for each bucket and the sum of all recorded values.
+
+    `bounds` are the buckets' upper bounds. One extra bucket counts the values above the highest bound.
+    """
 
     __slots__ = ("bounds", "counts", "total")
 

@@ -25,9 +25,9 @@ class _Part(NamedTuple):
 
 
 def edited(text: str, after: Any) -> str:
-    """Return `text` with the minimal edits that make it represent `after`.
+    """Make the minimal edits to JSON `text` so that it parses to the value `after`, and return the result.
 
-    A blank or empty document is formatted from scratch.
+    If `text` is blank or an empty document such as `{}`, `after` is formatted from scratch.
     """
     if not text.strip() or not json.loads(text):
         ending = text[len(text.rstrip()) :] if text.strip() else "\n"

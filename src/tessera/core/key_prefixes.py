@@ -1,4 +1,4 @@
-"""Convert a key prefix into a range that an index can seek."""
+"""Convert a key prefix into a range of keys, so that a database index can serve a prefix search."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ _AFTER_EVERY_KEY: Final = "\x7f"  # keys are visible ASCII
 def page(prefix: str, after: str | None) -> dict[str, str]:
     """Return the SQL parameters for a page of keys that start with `prefix` and sort after `after`.
 
-    The statement selects keys from `first` up to but excluding `beyond`, and skips `after` itself. The two
-    lower bounds are merged into one because the index would seek only to the first, which would make each
-    page as slow as all earlier pages together.
+    The statement selects keys from `first` up to but excluding `beyond`, and skips `after` itself. `first` is
+    the greater of `prefix` and `after`. Given two separate lower bounds, the database would seek to only one
+    of them, and each page would scan all earlier pages again.
     """
     return {"first": max(prefix, after or ""), "after": after or "", "beyond": beyond(prefix)}
 

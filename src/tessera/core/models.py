@@ -68,8 +68,9 @@ AnyModel = TypeVar("AnyModel", bound=Model)
 
 
 def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = ()) -> AnyModel:
-    """Decode a JSON request. Raises `InvalidRequest` with the invalid field's path, but never its value.
+    """Decode a JSON request into `model`.
 
+    Raises `InvalidRequest` if a field is invalid. The message gives the field's path, but never its value.
     `elsewhere` names fields that belong in the URL path or a header, so that errors do not list them as body
     fields.
     """
@@ -120,10 +121,10 @@ def raw(text: str | None) -> Raw:
 
 
 def _sanitize(value: Any) -> Any:
-    """Remove U+0000 and U+FDD0 from a request's strings, so that every engine stores the same text.
+    """Remove U+0000 and U+FDD0 from a request's strings, so that every database engine stores the same text.
 
-    They are removed rather than rejected because a failure report can quote program output that contains
-    U+0000. JSON documents hold it as an escape sequence and are left unchanged.
+    The characters are removed rather than rejected, because a failure report can quote program output that
+    contains U+0000. Embedded JSON documents are left unchanged, since they hold U+0000 as an escape sequence.
     """
     if isinstance(value, str):
         clean = value.translate(_STRIPPED_CHARACTERS)

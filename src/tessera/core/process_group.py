@@ -12,9 +12,10 @@ _WATCH: Final = """trap '' HUP INT TERM; read -r group && { read -r more; kill -
 class Watchdog:
     """A watchdog process that kills a process group when the current process exits.
 
-    The watchdog waits on a pipe whose only write end belongs to this process, so the kernel closes the pipe
-    even after SIGKILL or a crash. It runs in its own session and is not affected by signals to this process
-    or the group. The group is unprotected for the moment between its start and the call to `hold`.
+    The watchdog waits for a pipe to close. Only the current process holds the pipe's write end, so the kernel
+    closes the pipe even after SIGKILL or a crash. The watchdog runs in its own session, so signals to the
+    current process or to the group do not affect it. A newly started group is unprotected until `hold` is
+    called.
     """
 
     def __init__(self) -> None:
@@ -34,9 +35,10 @@ class Watchdog:
         self._watcher.stdin.write(b"%d\n" % group)
 
     def stop_watching(self) -> None:
-        """Stop the watchdog without killing the group.
+        """Stop the watchdog without killing the process group.
 
-        Call this before reaping the group's leader, after which the group id could be reused.
+        Call this before reaping the group's leader. Once the leader is reaped, an unrelated group could reuse
+        the group id.
         """
         self._watcher.kill()
         self._watcher.wait()

@@ -28,7 +28,10 @@ class OptionalText(Row, frozen=True):
 
 
 class Numbers(Row, frozen=True):
-    """A store's highest counter value, latest timestamp and latest event."""
+    """A row with the highest number that a store has issued, its latest timestamp and its latest event.
+
+    `highest` is the maximum over event numbers, fencing tokens, result numbers, feed cursors and epochs.
+    """
 
     highest: int
     last_instant: int

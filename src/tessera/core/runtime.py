@@ -12,7 +12,7 @@ from weakref import WeakSet
 
 @dataclass(frozen=True, slots=True)
 class Runtime:
-    """The sources of time and randomness that a store uses, and the hook that lets tests crash it."""
+    """The sources of time and randomness that a store uses, plus a hook that lets tests simulate a crash."""
 
     now_us: Callable[[], int]  # wall clock in microseconds since 1970; can jump
     elapsed_us: Callable[[], int]  # monotonic clock in microseconds
@@ -80,9 +80,10 @@ def _id_generator() -> Callable[[str], str]:
 
 
 def _crash_at(setting: str) -> Callable[[str], None]:
-    """Return a hook that exits without cleanup when a crash point is reached.
+    """Return a hook that exits the process without cleanup when a named crash point is reached.
 
-    `setting` is `name` or `name:n`, to exit the nth time that the point is reached.
+    `setting` is the crash point's name. With the form `name:n`, the process exits the nth time that the point
+    is reached.
     """
     name, _, nth = setting.partition(":")
     left = int(nth or 1)

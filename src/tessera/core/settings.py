@@ -47,9 +47,10 @@ class Settings(Struct, frozen=True):
 
 
 class LogSettings(Struct, frozen=True):
-    """Settings for the ordered log that decides lite claims.
+    """Settings for the ordered log that decides which worker gets a task in a lite claim.
 
-    The log is kept in the store or on a Hedera network. Hedera requires an account, a key and a mirror node.
+    A lite claim is a claim that third parties can verify by reading this log. The log is kept in the store or
+    on a Hedera network. Hedera requires an account, a key and a mirror node.
     """
 
     lite_log: Literal["local", "hedera"] = "local"
@@ -103,7 +104,7 @@ def _read(model: type[AnySettings], environ: Mapping[str, str], overrides: dict[
 
 
 def _as_seconds(text: str, name: str) -> str:
-    """Convert a duration such as `30s` to seconds if the setting is a duration. Leave other values as is."""
+    """Convert a duration such as `30s` to seconds if `name` ends in `_seconds`. Otherwise return `text`."""
     if not name.endswith("_seconds"):
         return text
     try:

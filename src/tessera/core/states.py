@@ -1,12 +1,12 @@
 """The state machines for tasks and for publishing mail, as tables of allowed transitions.
 
-`queue/tasks.py` is the only module that writes task states, and it checks every transition against `TASK`. A
-transition that is missing from the table is a bug in the caller. `docs/states.md` is generated from the
-tables.
+`queue/tasks.py` is the only module that writes task states, and it checks every transition against `TASK`.
+Attempting a transition that is not in the table is a bug in the caller. `docs/states.md` is generated from
+the tables.
 
-Two transitions are easy to overlook. A ready task whose stored brief no longer matches its hash is
-dead-lettered instead of leased. A resumed task keeps waiting if one of its children or dependencies was
-requeued while it was parked.
+Two transitions are easy to overlook. First, a ready task is dead-lettered instead of leased if its stored
+brief (its input) no longer matches the brief's hash. Second, a child or dependency can be requeued while a
+task is parked for human input. When that task is resumed, it keeps waiting instead of becoming ready.
 """
 
 from typing import Final

@@ -15,14 +15,15 @@ _CONTROLS: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\
 
 
 def strip_escapes(text: str) -> str:
-    """Remove whole escape sequences, including one that the end of the text cuts off."""
+    """Remove terminal escape sequences, including an incomplete sequence at the end of the text."""
     return _ESCAPES.sub("", text) if "\x1b" in text else text
 
 
 def reveal_controls(text: str) -> str:
-    """Remove color codes, and write other control and direction characters as visible escapes.
+    """Remove color codes, and replace other control and text-direction characters with visible escapes.
 
-    Use this for text that a person approves: `strip_escapes` would hide whatever a sequence contains.
+    Use this for text that a person must approve. `strip_escapes` is unsuitable there, because it would hide
+    any text inside an escape sequence.
     """
     plain = _STYLES.sub("", text).replace("\r\n", "\n")
     return _CONTROLS.sub(lambda found: found[0].encode("unicode_escape").decode(), plain)

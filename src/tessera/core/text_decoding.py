@@ -39,10 +39,10 @@ class TooLong(NotText):
 
 
 def encoding_of(beginning: bytes) -> str:
-    """Detect a text's encoding from its first four bytes.
+    """Detect a text's encoding from its first four bytes, and return the codec's name.
 
-    A byte order mark decides, and the returned codec drops it. Without one, the text is UTF-16 if every other
-    byte is zero, and UTF-8 otherwise.
+    If there is a byte order mark, it determines the encoding, and the codec drops the mark when decoding.
+    Without a mark, the text is UTF-16 if every other byte is zero, and UTF-8 otherwise.
     """
     for mark, name in _MARKS:
         if beginning.startswith(mark):

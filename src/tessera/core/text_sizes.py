@@ -1,4 +1,4 @@
-"""Size checks in UTF-8 bytes. The models' own length limits count characters."""
+"""Check the size of text in UTF-8 bytes. The length limits on model fields count characters instead."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ def check_text_size(text: str | None, where: str, bytes_max: int) -> None:
 
 
 def fitting(sizes: Iterable[int], bytes_max: int) -> int:
-    """Return how many leading documents fit in `bytes_max`. The first one always counts as fitting."""
+    """Return how many documents, counted from the start of `sizes`, fit together in `bytes_max` bytes.
+
+    The first document is always counted, even if it is too large.
+    """
     number = 0
     for size in sizes:
         bytes_max -= size

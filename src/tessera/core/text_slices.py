@@ -8,9 +8,10 @@ from tessera.core.errors import InvalidRequest
 
 
 def decode_slice(data: bytes, length: int, first: int) -> str:
-    """Decode the complete characters in the first `length` bytes of `data`, and at least one character.
+    """Decode the complete UTF-8 characters in the first `length` bytes of `data`.
 
-    `first` is the offset of `data` within the whole text.
+    If the first character is longer than `length` bytes, it is returned anyway. `first` is the byte offset of
+    `data` within the whole text.
     """
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(data[:length])

@@ -1,4 +1,4 @@
-"""Parse TOML files as people save them."""
+"""Parse TOML files, whichever line endings they were saved with."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ class QueueEntry(Struct, eq=False):
 
 
 class AdmissionQueue:
-    """A fair queue that limits both running claims and waiting requests."""
+    """A fair queue for claims that limits how many claims run at a time and how many requests may wait."""
 
     def __init__(
         self,
@@ -87,8 +87,9 @@ class AdmissionQueue:
             self._reject(entry, _stopping())
 
     def check_rate_limit(self, key_id: str | None) -> None:
-        """Count a claim against the key's rate limit, if one is set. Raise `RateLimited` if it is
-        exceeded.
+        """Count a claim against the API key's rate limit, if a limit is set.
+
+        Raises `RateLimited` if the limit is exceeded.
         """
         if self._quota is None:
             return
@@ -115,12 +116,19 @@ class AdmissionQueue:
     def request_permit(
         self, callback: Callback, key_id: str | None, claims: int, *, parked: bool = False
     ) -> QueueEntry | None:
-        """Request admission for `claims` claims. Return the queue entry if they must wait.
+        """Request permission to run a batch of claims.
 
-        `callback` receives either a permit, which must be passed to `release`, or an error. A batch larger
-        than the concurrency limit is admitted as soon as any capacity is free. The error is `RateLimited` if
-        the wait times out or the queue is full, and `Unavailable` if the service is stopping. A claim that is
-        already long polling is counted as waiting, so a full queue does not reject it.
+        Returns the queue entry if the batch must wait, and None otherwise.
+
+        `claims` is the size of the batch. A batch larger than the concurrency limit is admitted as soon as
+        any capacity is free.
+
+        `callback` receives either a permit or an error. A permit must later be passed to `release`. The error
+        is `RateLimited` if the wait times out or the queue is full, and `Unavailable` if the service is
+        stopping.
+
+        Set `parked` for a claim that is already long polling. Such a claim already counts as a waiting
+        request, so a full queue does not reject it.
         """
         now_us = self._now_us()
         if self._stopping:
@@ -134,10 +142,10 @@ class AdmissionQueue:
         return None
 
     def release(self, permit: Permit, *, leased: bool) -> int:
-        """Release a permit, admit the next claims, and return the microseconds the permit was held.
+        """Release a permit, admit the next claims, and return how long the permit was held, in microseconds.
 
-        `leased` is True if the claim obtained a task. Other claims are not used as latency samples, because
-        they may not have waited for the disk.
+        `leased` is True if the claim obtained a task. Only then is the duration used as a latency sample,
+        because a claim that obtained no task may not have waited for the disk.
         """
         self.running -= permit.claims
         now_us = self._now_us()
@@ -191,8 +199,10 @@ class AdmissionQueue:
         self.queued -= 1
 
     def _admit_queued(self, now_us: int) -> None:
-        """Admit queued claims while there is capacity. A callback may re-enter this method through
-        `release`.
+        """Admit queued claims while there is capacity.
+
+        An admitted claim's callback may call `release`, which calls this method again. The nested call does
+        nothing.
         """
         if self._admitting or not self.queued:
             return

@@ -1,13 +1,15 @@
 """An adaptive concurrency limit for claims.
 
 The limit should keep the engine busy without delaying other operations. It is derived by comparing claim
-latency with the duration of one disk sync. A claim waits for the sync in progress and then for its own. If it
-takes little more than that, the disk is the bottleneck and one sync can cover more claims, so the limit
-rises. If it takes longer, claims are delaying each other and everything behind them, so the limit falls.
+latency with the duration of one disk sync. A claim normally waits for two syncs: the sync in progress, and
+then the sync of its own commit. If claims take little more than two syncs, the disk is the bottleneck and one
+sync can cover more claims, so the limit rises. If claims take longer, they are delaying each other and every
+operation behind them, so the limit falls.
 
-The limit is therefore high on a slow disk and low on a fast one, and in both cases a heartbeat waits for
-little except the disk. On a disk so fast that the CPU is the bottleneck, the limit stays just high enough to
-keep commits large. This module does no I/O: callers pass in times and latencies.
+The limit is therefore high on a slow disk and low on a fast disk. In both cases, a heartbeat spends most of
+its wait on the disk, not behind claims. On a disk so fast that the CPU is the bottleneck, the limit stays
+just high enough for each commit to cover many claims. This module does no I/O: callers pass in times and
+latencies.
 
 Why: docs/decisions/service.md#adaptive-admission-control
 """
@@ -78,7 +80,10 @@ class AdmissionLimit:
         return min(RETRY_AFTER_SECONDS_MAX, max(1, ceil(seconds)))
 
     def _adjust(self, headroom: float) -> None:
-        """Scale the limit by `headroom`, the ratio of target to measured latency, within bounds."""
+        """Multiply the limit by `headroom`, which is the target latency divided by the measured latency.
+
+        Both the size of the change and the resulting limit are bounded.
+        """
         if headroom < 1:
             self._grow = GROW_MAX
             wanted = self._limit * max(SHRINK_MAX, headroom)

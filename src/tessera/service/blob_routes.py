@@ -67,7 +67,10 @@ class BlobRoutes:
         url_params: tuple[dict[str, str], dict[str, str]],
         request: Request,
     ) -> Response:
-        """Return the content or the requested range, or 304 or 412 as conditional headers require."""
+        """Respond with the bytes of a blob or object, or with the requested byte range.
+
+        Conditional headers such as `If-None-Match` and `If-Match` can make the response a 304 or 412 instead.
+        """
         path_params, fields = url_params
         params = params_from_url(target.row, path_params, fields, request.headers)
         assert isinstance(params, GetBlob | GetObject)

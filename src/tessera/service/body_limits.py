@@ -1,7 +1,7 @@
 """A limit on the number of arrays and objects in a JSON body, checked before decoding.
 
-Decoding one costs at least a microsecond on the event loop, a thousand times more than a byte of text, and
-several microseconds over MCP.
+Each array or object blocks the event loop for at least a microsecond while it is decoded, and for several
+microseconds over MCP. A byte of text costs a thousand times less, so a limit on bytes alone is not enough.
 
 Why: docs/decisions/json.md#bodies-are-limited-to-200000-containers
 """
@@ -34,10 +34,12 @@ def _count_brackets(body: bytes) -> int:
 
 
 def _without_strings(body: bytes) -> bytes:
-    """Return the opening brackets that are outside strings.
+    """Return the `[` and `{` characters of a JSON body that are not inside strings.
 
-    Once escapes and all other characters are removed, quotes alternately open and close strings. Adjacent
-    pairs of quotes can be dropped, which leaves fewer to split on.
+    Escaped quotes and backslashes are removed first, then everything except quotes and opening brackets. The
+    remaining quotes alternately open and close strings, so the text is split on quotes and every other piece
+    is kept. Two adjacent quotes are dropped before splitting, which saves work and does not change the
+    result.
     """
     bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _OTHER_BYTES).replace(b'""', b"")
     return b"".join(bare.split(b'"')[::2])

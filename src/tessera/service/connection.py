@@ -62,7 +62,7 @@ class Connection(HttpToolsProtocol):
         self._lingering = False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Signal the disconnect to the request being handled, even if others are pipelined behind it."""
+        """Report the disconnect to the request being handled, even if later requests are pipelined."""
         super().connection_lost(exc)
         if (cycle := self._active_cycle) is not None and not cycle.response_complete:
             cycle.disconnected = True
@@ -293,8 +293,8 @@ class Connection(HttpToolsProtocol):
     def shutdown(self) -> None:
         """Close the connection once it is idle, because the service is stopping.
 
-        Closing TLS waits for the client's acknowledgement, which may never come, so it is aborted after a
-        delay.
+        Closing a TLS connection waits for the client's acknowledgement, which may never come. A TLS
+        connection is therefore aborted after a delay.
         """
         if self._fast_request is not None:  # a partly received request is still served
             self._dispatch_asgi()
@@ -326,7 +326,7 @@ class Connection(HttpToolsProtocol):
             self.transport.close()
 
     def on_fast_response(self, writer: FastPathWriter) -> None:
-        """Close the connection, continue with the next request, or go idle after a fast-path response."""
+        """After a fast-path response, close the connection, start the next request, or go idle."""
         if not writer.keep_alive:
             self.transport.close()
         elif self.pipeline or self._pending_error is not None or self._unparsed or self.flow.write_paused:

@@ -20,9 +20,9 @@ def _names(model: type[Model]) -> tuple[bytes, ...]:
 def check_duplicate_fields(document: bytes, model: type[Model]) -> None:
     """Raise `InvalidRequest` if a top-level field appears twice.
 
-    Parsers disagree on which duplicate wins, so neither is accepted. The body is only parsed here if it
-    repeats a field name or contains an escape that could hide one. Parsing stops at the first unknown field,
-    which the model's decoder rejects anyway.
+    JSON parsers disagree on which of the two values to use, so neither is accepted. The body is parsed here
+    only if a field name occurs twice in its bytes, or if an escape sequence could disguise a field name.
+    Parsing stops at the first unknown field, which the model's decoder rejects anyway.
     """
     for name in _names(model):
         if document.count(name) > 1:
@@ -46,7 +46,7 @@ def check_duplicate_fields(document: bytes, model: type[Model]) -> None:
 
 
 class _Name:
-    """A JSON object key that never equals another, so the decode hook sees every occurrence."""
+    """A placeholder for a JSON object key. No two instances are equal, so duplicate keys stay separate."""
 
 
 class _UnknownField(Exception):

@@ -9,7 +9,10 @@ from tessera.service.request import Request
 
 
 class Edge:
-    """The edge proxy's secret and the forwarded client address. Without a secret, no proxy is trusted."""
+    """Checks that a request came through the edge proxy, and finds the client's real address.
+
+    The proxy identifies itself with a shared secret. If no secret is configured, no proxy is trusted.
+    """
 
     def __init__(self, secret: str | None) -> None:
         self._secret = secret.encode() if secret else None

@@ -52,7 +52,10 @@ class Stream:
         self._stopping = stopping
 
     async def start(self, extra_headers: Pairs, first: Events) -> None:
-        """Send the response headers and the first page, which the caller read to verify the API key."""
+        """Send the response headers and `first`, the first page of events.
+
+        The caller reads that page beforehand, because the read also verifies the API key.
+        """
         headers = [STREAM, NO_STORE, NOSNIFF, *extra_headers]
         await self._send({"type": "http.response.start", "status": 200, "headers": headers})
         await self._write(_KEEPALIVE)

@@ -1,4 +1,4 @@
-"""A fair queue in which every key advances at the same rate, however many items it has.
+"""A fair queue that serves every key at the same rate, however many items are queued under the key.
 
 Items with the same key leave in arrival order.
 """
@@ -13,9 +13,10 @@ T = TypeVar("T")
 
 
 class FairQueue(Generic[T]):
-    """A start-time fair queue: the key that has been charged the least goes next.
+    """A fair queue whose next item comes from the key that has been served the least.
 
-    Each item charges its cost to its key. An idle key accumulates no credit.
+    This is start-time fair queuing. Each key has a running total. Serving an item adds the item's cost to
+    that total. A key cannot save up a larger share by staying idle.
     """
 
     def __init__(self) -> None:
@@ -58,8 +59,10 @@ class FairQueue(Generic[T]):
         heappush(self._order, (self._charged[key], self._arrivals, key))
 
     def _prune(self) -> None:
-        """Drop the totals of idle keys that are not ahead of virtual time, once they outnumber active
-        keys.
+        """Forget the cost totals of idle keys, once idle keys far outnumber keys with queued items.
+
+        A total is kept if it exceeds the queue's virtual time (`_now`), because it would still delay the
+        key's next item.
         """
         if len(self._charged) > 2 * len(self._queues) + 100:
             self._charged = {

@@ -1,10 +1,10 @@
 """The fast path, which serves small single-transaction requests with plain callbacks.
 
-Most traffic is claims, heartbeats and submits. For these, an asyncio task, its futures and the ASGI scope
-cost more than the operation itself.
+Most requests are claims, heartbeats and submits. For such a request, creating an asyncio task, futures and an
+ASGI scope would cost more than the operation itself.
 
-Anything unusual, such as an unknown API key, an invalid body or a claim that waits, restarts on the ASGI path
-(`service.py`), which reports any error.
+An unusual request is restarted on the regular ASGI path (`service.py`), which reports any error. Examples are
+an unknown API key, an invalid body and a long-polling claim.
 
 Why: docs/decisions/service.md#small-requests-take-a-fast-path
 """

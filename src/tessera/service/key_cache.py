@@ -24,10 +24,10 @@ _PREFIX_CHARS = 16
 
 
 class KeyCache:
-    """A cache of valid API keys that also rate-limits invalid ones.
+    """A cache of valid API keys that also rate-limits requests with invalid keys.
 
-    Failures are limited per client address and per key prefix. A valid key is never throttled, because the
-    lookup comes first.
+    Failed attempts are limited per client address and per key prefix. A valid key is never throttled, because
+    the key is looked up before the limit is checked.
     """
 
     def __init__(self, engine: AsyncEngine, runtime: Runtime) -> None:
@@ -60,7 +60,7 @@ class KeyCache:
         return self._callers.get(sha256)
 
     def forget(self) -> None:
-        """Empty the cache, after a revocation or a write by another process."""
+        """Empty the cache. Call this after a key is revoked or another process writes to the store."""
         self._callers.clear()
 
     def _throttle(self, secret: str, address: str) -> None:

@@ -78,10 +78,12 @@ def serve(
     log: OrderedLog = LOCAL,
     notifier: Notifier | None = None,
 ) -> None:
-    """Serve until SIGTERM or SIGINT, calling `started` with the URL once requests are accepted.
+    """Run the service until SIGTERM or SIGINT. Call `started` with the URL once requests are being accepted.
 
-    `beside` supplies extra gauges for `/metrics`, and `notifier` sends alerts. Raises `InvalidRequest`,
-    before opening anything, if the address is reachable from other machines and has no protection.
+    `beside` supplies extra gauges for `/metrics`, and `notifier` sends alerts.
+
+    An address that other machines can reach requires TLS, an edge secret or `insecure`. Without any of these,
+    `InvalidRequest` is raised before anything is opened.
     """
     _check_protection(settings, tls, insecure)
     _check_metrics_port(settings)
@@ -131,7 +133,10 @@ class _ServiceRunner(Struct, frozen=True):
     stop: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def run(self) -> None:
-        """Serve until signalled, then reject new claims, finish requests in flight and close the store."""
+        """Serve until a stop signal arrives, then shut down.
+
+        Shutdown rejects new claims, finishes the running requests and closes the store.
+        """
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.stop.set)
@@ -196,7 +201,10 @@ class _ServiceRunner(Struct, frozen=True):
             requests.flush()
 
     async def _open_store(self, loop: asyncio.AbstractEventLoop) -> AsyncEngine | None:
-        """Open the store, waiting for a database that is still starting. Return None if stopped meanwhile."""
+        """Open the store, waiting if the database is still starting.
+
+        Returns None if the service is stopped during the wait.
+        """
         until_us, logged = self.runtime.elapsed_us() + START_SECONDS_MAX * SECOND_US, False
         while not self.stop.is_set():
             try:
@@ -246,9 +254,10 @@ class _ServiceRunner(Struct, frozen=True):
         return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
     async def _drain(self, service: Service, server: uvicorn.Server) -> None:
-        """Stop listening, and briefly keep serving open connections, closing each after its next response.
+        """Stop accepting connections, but keep serving the open connections for a short time.
 
-        A client that was about to send then gets a response instead of a connection reset.
+        Each connection is closed after its next response. A client that was about to send a request therefore
+        gets a response instead of a connection reset.
         """
         service.stop()
         for listener in server.servers:

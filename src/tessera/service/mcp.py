@@ -37,7 +37,8 @@ _ACCEPT: Final = ("*/*", "application/*", "application/json")
 class HostPolicy:
     """The `Host` and `Origin` checks that protect the MCP endpoint against DNS rebinding.
 
-    A page that points its own domain at this machine still sends that domain in both headers.
+    In that attack, a web page makes its own domain resolve to this machine. The browser still sends the
+    page's domain in both headers, so the request can be recognised and rejected.
     """
 
     def __init__(self, settings: Settings) -> None:

@@ -55,8 +55,8 @@ class Calls:
     def cancel(self, caller: Caller, request_id: int | str) -> None:
         """Cancel the claims in progress for this API key and JSON-RPC request id.
 
-        Clients that share a key may use the same ids. A claim cancelled by mistake returns an empty result,
-        which its client must handle anyway.
+        Clients that share an API key may use the same request ids, so another client's claim can be cancelled
+        by mistake. That claim returns an empty result, which every client must handle anyway.
         """
         for cancelled in self._claims.get((caller.key_id, request_id), ()):
             cancelled.set()
@@ -106,7 +106,8 @@ class Calls:
     async def _claim(self, target: Target, params: Claim, message: Message, request: Any) -> Any:
         """Run a claim that the client can cancel.
 
-        Cancellation acts like a disconnect: nothing is leased, or a lease just acquired is released.
+        Cancellation acts like a disconnect: no task is leased, and any lease that was just acquired is
+        released.
         """
         cancelled = asyncio.Event()
         in_progress = self._claims[request.caller.key_id, message.id]

@@ -31,7 +31,10 @@ _NAMED: Final = {"tools/call": "name", "prompts/get": "name", "resources/read": 
 
 
 def is_stateless(headers: Headers) -> bool:
-    """Return True if the request uses a revision without a handshake. A missing header means it does not."""
+    """Return True if the request uses an MCP revision that has no initialization handshake.
+
+    Returns False if the protocol version header is missing.
+    """
     version = _text(headers, _VERSION)
     return version is not None and version not in HANDSHAKE
 
@@ -62,7 +65,10 @@ def check(message: Message, headers: Headers) -> None:
 
 
 def status_of(fault: Fault, message: Message, *, stateless: bool) -> int:
-    """Return the HTTP status for a protocol error. Revisions with a handshake report most errors with 200."""
+    """Return the HTTP status for an MCP protocol error.
+
+    In the MCP revisions that have an initialization handshake, most errors are reported with status 200.
+    """
     if not (stateless or fault.code == HEADER_MISMATCH or message.method == LISTEN):
         return HTTPStatus.OK
     return HTTPStatus.NOT_FOUND if fault.code == METHOD_NOT_FOUND else HTTPStatus.BAD_REQUEST

@@ -22,7 +22,10 @@ def task_channel(task_id: str) -> str:
 
 
 class Notifier:
-    """A registry of listeners by channel: the event log, all feeds, or one task."""
+    """A registry of listeners, keyed by channel name.
+
+    There is one channel for the event log, one for all feeds together, and one for each task.
+    """
 
     def __init__(self) -> None:
         self._waiting: dict[str, set[asyncio.Event]] = {}
@@ -69,7 +72,7 @@ class Notifier:
 
 
 async def until_changed(changed: asyncio.Event, seconds: float) -> None:
-    """Wait for a notification, for at most `seconds` or the polling interval, whichever is shorter."""
+    """Wait until `changed` is set. Give up after `seconds` or the polling interval, whichever is shorter."""
     try:
         async with asyncio.timeout(max(0, min(seconds, _POLL_SECONDS))):
             await changed.wait()

@@ -51,14 +51,17 @@ class Spans:
 
     @staticmethod
     def traces_in(result: Any) -> list[str]:
-        """Return the `traceparent` of each task leased in a result."""
+        """Return the `traceparent` of each task leased by a claim.
+
+        The list is empty if `result` contains no leases.
+        """
         leases = (
             result.leases if isinstance(result, Leases) else [result] if isinstance(result, Lease) else []
         )
         return [lease.traceparent for lease in leases if lease.traceparent is not None]
 
     def about(self, params: Model, result: Any, task_traces: list[str]) -> None:
-        """Add the queue and task id to the current span, and link it to the tasks' traces."""
+        """Add the queue and task id to the current span, and link the span to each trace in `task_traces`."""
         span = trace.get_current_span()
         for name in ("queue", "task_id"):
             value = getattr(params, name, None) or getattr(result, name, None)
@@ -70,7 +73,10 @@ class Spans:
                 span.add_link(link)
 
     def record_outcome(self, verb: str | None, name: str, outcome: str, status: int | None = None) -> None:
-        """Record the outcome on the current span, and name the span after its operation or else `name`."""
+        """Record the outcome on the current span, and rename the span.
+
+        The span is named after the operation `verb`. If `verb` is None, `name` is used instead.
+        """
         span = trace.get_current_span()
         span.update_name(name if verb is None else f"tessera.{verb}")
         if verb is not None:

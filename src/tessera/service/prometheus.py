@@ -58,7 +58,10 @@ ALERTING: Final = (
 
 
 class Snapshot(Struct, frozen=True):
-    """The store's state and the claim limit, captured on the event loop for rendering in a thread."""
+    """A snapshot of the store's state and of the concurrency limit for claims.
+
+    The snapshot is taken on the event loop, so that another thread can format it as metrics.
+    """
 
     health: Health
     queues: list[QueueConfig]
@@ -240,7 +243,7 @@ def _gauge(name: str, help_text: str, value: float, labels: dict[str, str] | Non
 
 
 def _counter(name: str, help_text: str, labels: list[str], series: Mapping[Any, int]) -> Any:
-    """Build a counter from its numbers by tuple of label values."""
+    """Build a Prometheus counter. `series` holds the counts, keyed by a tuple of label values."""
     from prometheus_client.core import CounterMetricFamily
 
     family = CounterMetricFamily(name, help_text, labels=labels)
@@ -252,7 +255,11 @@ def _counter(name: str, help_text: str, labels: list[str], series: Mapping[Any, 
 def _histogram(
     name: str, help_text: str, labels: list[str], series: Mapping[Any, Histogram], unit: float
 ) -> Any:
-    """Build a histogram with cumulative buckets from histograms by tuple of label values."""
+    """Build a Prometheus histogram, whose buckets are cumulative.
+
+    `series` holds Tessera's own histograms, keyed by a tuple of label values. Their bounds and sums are
+    divided by `unit`.
+    """
     from prometheus_client.core import HistogramMetricFamily
 
     family = HistogramMetricFamily(name, help_text, labels=labels)

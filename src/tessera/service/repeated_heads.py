@@ -1,9 +1,9 @@
-"""A per-connection cache of request heads (the request line and headers) that skips HTTP parsing.
+"""A per-connection cache that lets repeated requests skip HTTP parsing.
 
-Most clients change only three headers between requests: `Content-Length`, `Idempotency-Key` and
-`traceparent`. If all other bytes match a head that was already validated, the parser and the header checks
-are skipped. A repeated short body, such as a worker's claim, is also decoded only once. `python -m
-benchmarks.repeated_heads` measures the gain.
+The cache holds request heads. A head is the request line and the headers. Most clients change only three
+headers between requests: `Content-Length`, `Idempotency-Key` and `traceparent`. If all other bytes match a
+head that was already validated, the parser and the header checks are skipped. A repeated short body, such as
+a worker's claim, is also decoded only once. To measure the gain, run `python -m benchmarks.repeated_heads`.
 
 Why: docs/decisions/service.md#small-requests-take-a-fast-path
 """
@@ -44,7 +44,7 @@ _DECODING_ERRORS: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionEr
 
 
 class CachedHead:
-    """A validated request head, stored as a template with gaps for the header values that vary."""
+    """A template of a validated request line and headers, with gaps for the header values that vary."""
 
     __slots__ = (
         "_body", "_decode", "_gaps", "_names", "_params", "_prefix", "_secret", "_takes_key", "headers",
@@ -69,8 +69,9 @@ class CachedHead:
         self._params: Model | None = None  # the decoded form of `_body`
 
     def match(self, data: bytes) -> Model | None:
-        """Return the decoded parameters if `data` is exactly one ordinary request with this head, else
-        None.
+        """Return the decoded parameters if `data` is exactly one request that matches this cached template.
+
+        Returns None if `data` does not match, or if the request needs the full checks in `request_parsing`.
         """
         if not data.startswith(self._prefix):
             return None
@@ -122,7 +123,7 @@ class CachedHead:
 
 
 class RepeatedHeads:
-    """The cached heads of one connection's fast-path requests."""
+    """A cache of the request lines and headers that one connection has sent on the fast path."""
 
     __slots__ = ("_cached", "_fast_path", "unknown")
 
@@ -132,9 +133,9 @@ class RepeatedHeads:
         self.unknown: bytes | None = None  # the bytes that matched no head, kept until they are parsed
 
     def request(self, data: bytes, client: Any) -> FastRequest | None:
-        """Return a request if `data` is exactly one ordinary request with a cached head, else None.
+        """Return a fast-path request if `data` is exactly one request that matches a cached template.
 
-        Call this only between requests.
+        Returns None otherwise, or if the request needs the full checks. Call this only between requests.
         """
         for cached in self._cached:
             if (params := cached.match(data)) is not None:
@@ -147,8 +148,10 @@ class RepeatedHeads:
         return None
 
     def learn(self, request: FastRequest) -> None:
-        """Cache the head of a validated fast-path request, if the unmatched bytes were exactly that
-        request.
+        """Cache the request line and headers of a validated fast-path request.
+
+        They are taken from the bytes that last missed the cache. Nothing is cached unless those bytes were
+        exactly this one request.
         """
         data, self.unknown = self.unknown, None
         if data is None or request.target.row.header not in (None, _KEY_FIELD):
@@ -171,5 +174,5 @@ def _decoder(model: type[Model]) -> msgspec.json.Decoder[Model]:
 
 @cache
 def _names(model: type[Model]) -> re.Pattern[bytes]:
-    """Return a pattern that matches the model's field names at any depth in a body."""
+    """Return a regular expression that finds the model's field names in a JSON body, at any nesting depth."""
     return re.compile(b'"(?:%b)"' % "|".join(model.__struct_fields__).encode())

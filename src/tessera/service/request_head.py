@@ -23,9 +23,9 @@ _BARE: Final = re.compile(rb"(https?://[^/?#]*)(?=$|\?)", re.IGNORECASE)  # an a
 
 
 def check(method: bytes, version: str, target: bytes, headers: Sequence[tuple[bytes, bytes]]) -> None:
-    """Raise `InvalidRequest` if a complete request head is not valid HTTP/1.1 or HTTP/1.0.
+    """Raise `InvalidRequest` if the request line and headers are not valid HTTP/1.1 or HTTP/1.0.
 
-    Header names must be lower case. Error messages never echo the request.
+    Pass the complete headers, with their names in lower case. Error messages never echo the request.
     """
     hosts = [value for name, value in headers if name == b"host"]
     if version not in _VERSIONS:
@@ -62,7 +62,7 @@ def too_many() -> HeadersTooLarge:
 
 
 def too_large() -> HeadersTooLarge:
-    """Return the error for a request head that exceeds the size limit."""
+    """Return the error for a request whose request line and headers together exceed the size limit."""
     return HeadersTooLarge(f"the request line and headers exceed the limit of {HEAD_BYTES_MAX} bytes")
 
 

@@ -1,7 +1,7 @@
 """Logging to standard error, including one line per request.
 
-Request lines contain the route template, never the actual path or query. Anything that looks like an API key
-is redacted.
+A request's log line contains the route template, never the actual path or query. Anything that looks like an
+API key is redacted.
 """
 
 from __future__ import annotations

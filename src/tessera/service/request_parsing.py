@@ -46,10 +46,10 @@ _LISTS: Final = frozenset({b"if-match", b"if-none-match"})
 
 
 class Headers:
-    """Request headers, indexed by lower-case name.
+    """Request headers, keyed by lower-case name.
 
-    A repeated header is an error only when it is read with `get`. Repeated list headers, such as `If-Match`,
-    are joined.
+    If a list-valued header such as `If-Match` is repeated, its values are joined. Any other repeated header
+    is an error, but only when it is read with `get`.
     """
 
     __slots__ = ("_values",)
@@ -66,13 +66,13 @@ class Headers:
 
     @classmethod
     def of(cls, values: dict[bytes, bytes | None]) -> Headers:
-        """Create headers from a mapping of lower-case names, where None marks a repeated header."""
+        """Create headers from values keyed by lower-case name. A value of None marks a repeated header."""
         headers = cls.__new__(cls)
         headers._values = values
         return headers
 
     def items(self) -> ItemsView[bytes, bytes | None]:
-        """Return the names and values in the form that `of` accepts."""
+        """Return the (name, value) pairs. The value is None for a repeated header."""
         return self._values.items()
 
     def get(self, name: bytes) -> bytes | None:
@@ -99,7 +99,10 @@ def check_no_key_in_query(query: bytes) -> None:
 
 
 def check_no_key_in_body(headers: Headers, body: bytes) -> None:
-    """Raise `InvalidRequest` if the request would store its own API key, where others could read it."""
+    """Raise `InvalidRequest` if the request's API key appears in its body or in its idempotency key.
+
+    The API key would otherwise be stored where other users could read it.
+    """
     secret = (headers.last(b"authorization") or b"").rpartition(b" ")[2]
     if secret and (secret in body or secret in (headers.last(b"idempotency-key") or b"")):
         raise InvalidRequest("the request contains its own API key; send it only in the Authorization header")
@@ -220,7 +223,10 @@ async def _first_chunk(receive: Receive, seconds_max: float) -> MutableMapping[s
 
 
 def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str], headers: Headers) -> Model:
-    """Build an operation's parameters from the path, the query string and the operation's header."""
+    """Build an operation's parameters from the URL path and the query string.
+
+    If the operation takes one parameter from an HTTP header, that header is read too.
+    """
     if duplicates := path_params.keys() & fields.keys():
         raise InvalidRequest(f"{min(duplicates)}: set this only in the URL path")
     if row.header is None:
@@ -235,7 +241,10 @@ def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str
 def params_from_body(
     row: Row, path_params: dict[str, str], fields: dict[str, str], headers: Headers, body: bytes
 ) -> Model:
-    """Build an operation's parameters from the JSON body, the path and the operation's header."""
+    """Build an operation's parameters from the JSON body and the URL path.
+
+    If the operation takes one parameter from an HTTP header, that header is read too.
+    """
     if fields:
         raise InvalidRequest("this operation does not accept a query string")
     document = strip_bom(body) or b"{}"
@@ -249,7 +258,10 @@ def params_from_body(
 
 
 def _with_header(params: Model, field: str, headers: Headers) -> Model:
-    """Set the idempotency key from its header. A key in the body is rejected, to avoid ambiguity."""
+    """Return `params` with the idempotency key taken from the `Idempotency-Key` header.
+
+    An idempotency key in the body is rejected, to avoid ambiguity.
+    """
     name = field.replace("_", "-")
     if getattr(params, field) is not None:
         raise InvalidRequest(f"{field}: send this as the {name} header, not in the body")

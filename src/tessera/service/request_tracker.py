@@ -71,7 +71,11 @@ class RequestTracker:
 
     @property
     def has_only_standard_headers(self) -> bool:
-        """True if a fully read request needs no extra headers except the request id and the date."""
+        """Return True if responses currently need no extra headers besides the request id and the date.
+
+        This is the case when CORS is off and the service is not stopping. It applies only to requests whose
+        body was read in full.
+        """
         return not (self.stopping or self._cors.is_on)
 
     def http_date(self) -> bytes:

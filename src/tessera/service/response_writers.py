@@ -24,7 +24,7 @@ class WritableConnection(Protocol):
 
 
 class AsgiWriter:
-    """The response writer for a request on the ASGI path, which also acts as uvicorn's transport for it.
+    """The response writer for a request on the ASGI path. Uvicorn also uses it as that request's transport.
 
     Writing a response in one call costs a third as much as sending two ASGI messages.
     """
@@ -59,7 +59,11 @@ class AsgiWriter:
         cycle.on_response()
 
     def close(self) -> None:
-        """Close the connection, lingering first if the request body is still arriving."""
+        """Close the connection.
+
+        If the request body is still arriving, input is discarded for a moment first, so that the client does
+        not lose the response.
+        """
         if self._cycle.more_body:
             self._connection.linger()
         else:
@@ -103,7 +107,10 @@ class FastPathWriter:
 
 @cache
 def plain_head(status: int) -> bytes:
-    """Return the head of a standard JSON response, with placeholders for request id, date and length."""
+    """Return a template for the status line and headers of a standard JSON response.
+
+    The template has placeholders for the request id, the date and the content length.
+    """
     extra_headers = [(b"x-request-id", b"%b"), (b"date", b"%b"), (b"content-length", b"%d")]
     return encode_response(status, [*PLAIN, *extra_headers], b"", keep_alive=True)[0]
 

@@ -19,9 +19,10 @@ BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # large requests, so few 
 
 
 class Target(Struct, frozen=True):
-    """An operation that is ready to run.
+    """An operation that a route can run, with its name and URL path template.
 
-    There is one instance per operation, so the engine can recognise and batch calls to the same one.
+    There is one instance per operation, so the engine can recognise calls to the same operation and batch
+    them.
     """
 
     row: Row
@@ -31,9 +32,10 @@ class Target(Struct, frozen=True):
 
 
 class Route(Struct, frozen=True):
-    """A URL path template and its operations by HTTP method.
+    """A URL path template and its operations, keyed by HTTP method.
 
-    If a method has several operations, a query flag selects one, and the one without a flag is the default.
+    If a method has several operations, a flag in the query string selects which operation runs. The operation
+    that has no flag is the default.
     """
 
     template: str
@@ -93,7 +95,10 @@ class Routes:
                 yield route
 
     def by_verb(self) -> dict[str, Target]:
-        """Return the targets by operation name, so that MCP calls are batched with HTTP calls."""
+        """Return the `Target` of every operation, keyed by operation name.
+
+        MCP uses these same instances, so that the engine can batch MCP calls together with HTTP calls.
+        """
         flags = (flag for route in self for flag in route.targets.values())
         return {target.row.name: target for targets in flags for target in targets.values()}
 

@@ -127,7 +127,10 @@ class Service:
         self._notifier.notify_all()
 
     def listening(self) -> AbstractContextManager[asyncio.Event]:
-        """Return a context manager for an event that is set whenever the event log grows."""
+        """Return a context manager that yields an `asyncio.Event`.
+
+        The `asyncio.Event` is set whenever the store's event log grows.
+        """
         return self._notifier.listening(LOG)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

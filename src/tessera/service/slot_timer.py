@@ -1,4 +1,7 @@
-"""A timer that enqueues scheduled tasks on time. The reaper would also do so, but seconds later."""
+"""A timer that enqueues scheduled tasks as soon as they are due.
+
+Without the timer, the periodic `reap` operation would still enqueue them, but seconds late.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +31,9 @@ CLOCK_SECONDS: Final = 0.5  # interval between checks of the wall clock, which m
 async def run_slot_timer(
     engine: AsyncEngine, runtime: Runtime, listening: Listening, rest_seconds: float = REST_SECONDS
 ) -> None:
-    """Process due schedule slots until cancelled.
+    """Enqueue each schedule's task whenever the schedule is due, until this coroutine is cancelled.
 
-    `listening` provides an event that is set whenever the event log grows.
+    `listening` provides an `asyncio.Event` that is set whenever the event log grows.
     """
     reap = SURFACE["reap"].run()
     with listening() as changed:
@@ -52,7 +55,7 @@ async def run_slot_timer(
 async def _sleep_until_due(
     clock: SlotClock, runtime: Runtime, changed: asyncio.Event, rest_seconds: float
 ) -> None:
-    """Sleep until the next slot is due or the schedules may have changed."""
+    """Sleep until the next schedule is due, or until the schedules may have changed."""
     since = runtime.elapsed_us()
     while True:
         left = CLOCK_SECONDS

@@ -12,9 +12,10 @@ BUCKETS_MAX: Final = 10_000
 
 
 class Buckets:
-    """A token bucket per name, holding `size` tokens and gaining one every `seconds_each` seconds.
+    """A rate limiter with one token bucket for each name.
 
-    The least recently used buckets are evicted, which refills them.
+    A bucket holds up to `size` tokens and gains a token every `seconds_each` seconds. If there are too many
+    buckets, the least recently used bucket is dropped. That name starts with a full bucket the next time.
     """
 
     def __init__(self, size: float, seconds_each: float) -> None:
@@ -24,7 +25,10 @@ class Buckets:
         self._buckets: OrderedDict[str, tuple[float, int]] = OrderedDict()
 
     def take(self, name: str, now_us: int) -> int | None:
-        """Take a token and return None, or return the whole seconds until one is available."""
+        """Take a token from the named bucket and return None.
+
+        If the bucket is empty, return the number of seconds until a token is available, rounded up.
+        """
         left = self._left(name, now_us)
         if left < 1:
             return max(1, ceil((1 - left) * self._each_us / SECOND_US))

@@ -45,7 +45,7 @@ def traceparent_of(headers: Headers) -> str | None:
 
 
 async def annotate_span(spans: Any, engine: AsyncEngine, target: Target, params: Model, result: Any) -> None:
-    """Add an operation's queue and task id to the current span, and link it to the tasks' traces."""
+    """Add an operation's queue and task id to the current span, and link the span to the tasks' traces."""
     found: list[str] = spans.traces_in(result)
     task_id = getattr(params, "task_id", None)
     if not found and task_id is not None and not target.row.reads:

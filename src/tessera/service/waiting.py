@@ -119,10 +119,11 @@ class LongPolling:
         params: ClaimNext | ClaimTask,
         is_disconnected: Callable[[], bool],
     ) -> Any:
-        """Run a lite claim, under a concurrency limit of its own.
+        """Run a lite claim, which is a claim decided by an ordered log that third parties can verify.
 
-        A public log can take seconds per claim, which must not delay ordinary claims. The lease is not
-        released on a disconnect, because the client will retry with the same idempotency key.
+        A public log can take seconds per claim. Lite claims therefore have a separate concurrency limit, so
+        that they do not delay ordinary claims. If the client disconnects, the lease is not released, because
+        the client will retry with the same idempotency key.
         """
         if self._stopping:
             raise Unavailable("the service is stopping; try again shortly", definite=True)
@@ -142,7 +143,10 @@ class LongPolling:
             self._lite.release()
 
     async def read(self, target: Target, caller: Caller, params: Model, receive: Receive) -> Any:
-        """Run a read-only operation, waiting if requested until a task finishes or a feed has new items."""
+        """Run a read-only operation, long polling if `params.wait` is set.
+
+        A long poll waits for a task to finish or for a feed to have new items.
+        """
         if not isinstance(params, AskTask | PollFeed) or not params.wait:
             return await self._engine.read(target.run, caller, params)
         async with self.admission.waiting():

@@ -1,7 +1,8 @@
 """Claims that are long polling for a task, held in memory without a thread or a transaction.
 
-Claims with the same queues, kinds and effect classes form a group. When a commit makes a task claimable, the
-first claim of each matching group runs again. If it gets a task, the next one tries too.
+Claims that ask for the same queues, kinds and effect classes form a group. When a commit makes a task
+claimable, the first claim of each matching group is retried. If that claim gets a task, the group's next
+claim is retried too.
 """
 
 from __future__ import annotations
@@ -57,13 +58,17 @@ class WaitingClaims:
         self._ticking: asyncio.TimerHandle | None = None
 
     def mark(self, params: Claim) -> int:
-        """Return a counter of notifications for the claim's queues. Read it before the first attempt."""
+        """Return how many notifications the claim's queues have received so far.
+
+        Read this count before the claim's first attempt and pass it to `wait`, which uses it to detect a
+        notification that arrived in between.
+        """
         return self._broadcasts + sum(self._notifications[queue] for queue in _queues(params))
 
     async def wait(self, caller: Caller, params: Claim, mark: int) -> Any:
-        """Wait for a lease, or return an empty result after `wait_seconds`.
+        """Wait for a lease, or return an empty result after `params.wait_seconds`.
 
-        Cancel this call if the client disconnects. Any lease that it has just acquired is then released.
+        Cancel this call if the client disconnects. If a lease has just been acquired, it is then released.
         """
         loop = asyncio.get_running_loop()
         waiter = Waiter(caller, params, loop.create_future())
@@ -120,8 +125,9 @@ class WaitingClaims:
                 self._by_queue[queue].discard(group)
 
     def _tick(self) -> None:
-        """Poll for changes that no local commit announces: due retries, expired leases and other
-        processes.
+        """Retry waiting claims periodically, to catch changes that no commit in this process announces.
+
+        Such changes are retries that become due, leases that expire, and writes by other processes.
         """
         self._ticking = None
         if self._groups:
@@ -134,10 +140,11 @@ class WaitingClaims:
             self._offer(group)
 
     def _offer(self, group: Group) -> None:
-        """Start an attempt for the first idle claim in a group.
+        """Retry the first claim in `group` that has no attempt in progress.
 
-        If none can start now, another attempt follows the running ones, which may have read the store before
-        the change.
+        A group consists of the waiting claims that accept the same tasks. If no attempt can start now, the
+        group is retried after a running attempt finishes. The running attempts are not enough, because they
+        may have read the store before the new task became claimable.
         """
         if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):
@@ -149,7 +156,10 @@ class WaitingClaims:
             self._needs_retry.add(group)
 
     def _on_deadline(self, group: Group, waiter: Waiter) -> None:
-        """Make a final attempt at the deadline, to recheck the API key and catch any missed task."""
+        """Retry a claim one last time when its wait ends.
+
+        The retry checks the API key again and catches any task that was missed.
+        """
         waiter.timed_out = True
         if not waiter.trying and not waiter.future.done():
             self._start(group, waiter)
@@ -186,7 +196,10 @@ def _queues(params: Claim) -> tuple[str, ...]:
 
 
 def _group_of(caller: Caller, params: Claim) -> Group:
-    """Return the claim's group. The claim has already been authorised, so this does not raise."""
+    """Return the key that groups equivalent claims: the claim's queues, kinds and effect classes.
+
+    The claim has already been authorised, so the permission check here does not raise.
+    """
     kinds, effects = grants.may_claim(caller, params)
     return (
         tuple(sorted(set(_queues(params)))),

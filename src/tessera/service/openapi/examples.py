@@ -37,7 +37,11 @@ class Examples:
         return self._of(schema, is_request=False)
 
     def field(self, name: str, schema: Schema, is_request: bool = True) -> Any:
-        """Return the field's documented example if it fits the schema, and otherwise a generated one."""
+        """Return an example value for a field.
+
+        The example from `field_texts` is used if it fits the schema. Otherwise an example is generated from
+        the schema.
+        """
         doc = FIELDS.get(name)
         if doc is None or "const" in schema or not self._fits(doc.example, schema):
             return self._of(schema, is_request)

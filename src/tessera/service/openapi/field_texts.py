@@ -1,7 +1,7 @@
-"""Descriptions and example values for model fields, by field name.
+"""Descriptions and example values for model fields, keyed by field name.
 
-A name has the same meaning in every model unless it is overridden below. A field that is not listed gets an
-example derived from its schema.
+A field name has the same description in every model, unless `_MODEL_OVERRIDES` has an entry for the model. A
+field that is not listed gets an example derived from its schema.
 """
 
 from __future__ import annotations

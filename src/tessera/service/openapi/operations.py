@@ -32,7 +32,11 @@ class Operations:
         self._responses = responses
 
     def of(self, rows: list[Row]) -> dict[str, Any]:
-        """Describe one path and method. If there are several rows, query flags select between them."""
+        """Return the OpenAPI operation object for one path and method.
+
+        `rows` are the Tessera operations served there. If there are several, a flag in the query string
+        selects which operation runs.
+        """
         row = rows[0]
         operation: dict[str, Any] = {
             "operationId": row.name,
@@ -118,7 +122,10 @@ def _header(name: str, text: str) -> dict[str, Any]:
 
 
 def _not_null(schema: Schema) -> Schema:
-    """Return the schema without null, since a parameter is omitted instead of being set to null."""
+    """Return a parameter's schema with null disallowed.
+
+    Clients omit a parameter instead of sending null.
+    """
     if "anyOf" in schema:
         more = {name: value for name, value in schema.items() if name != "anyOf"}
         return {**next(option for option in schema["anyOf"] if option.get("type") != "null"), **more}

@@ -100,7 +100,7 @@ class Responses:
         self.shared: dict[str, Any] = {}
 
     def of(self, rows: list[Row]) -> dict[str, Any]:
-        """Return the responses, by status, for the operations of one path and method."""
+        """Return the OpenAPI responses for one path and method, keyed by HTTP status."""
         found: dict[str, Any] = {}
         for row in rows:
             for status, response in self._successes(row).items():
@@ -109,7 +109,7 @@ class Responses:
         return {**found, **self.for_errors(kinds)}
 
     def for_errors(self, kinds: Iterable[ErrorClass]) -> dict[str, Any]:
-        """Return references to the responses for the given error classes, by status."""
+        """Return references to the OpenAPI responses for the given error classes, keyed by HTTP status."""
         found = {}
         for status, group in groupby(sorted(kinds, key=_sort_key), key=lambda kind: kind.status):
             errors = list(group)
@@ -147,8 +147,9 @@ class Responses:
 def _result_models(row: Row) -> list[type[Any]]:
     """Return the models that an operation can return.
 
-    A tagged model is part of a union, which is read from the return annotation. For a multi-step operation,
-    that is the generator's return type.
+    If the operation's result model has a tag, the model belongs to a union, and the union's members are read
+    from the operation's return annotation. A multi-step operation is a generator, so the generator's return
+    type is used.
     """
     if row.answer.__struct_config__.tag is None:
         return [row.answer]
@@ -177,9 +178,10 @@ def _bytes(row: Row) -> dict[HTTPStatus, dict[str, Any]]:
 
 
 def _merge(into: dict[str, Any], other: dict[str, Any]) -> None:
-    """Merge `other` into `into`, for operations that share a path, method and status.
+    """Merge the OpenAPI response `other` into the response `into`.
 
-    A header that only one of them has becomes optional.
+    This is needed when operations share a path, method and status. A header that appears in only one of the
+    two responses becomes optional.
     """
     if into is other:
         return

@@ -34,7 +34,10 @@ class Activity:
                 del self._done[name]
 
     def minutes(self, name: str) -> list[int]:
-        """Return a queue's completed tasks per minute, ending with the current minute."""
+        """Return how many tasks a queue completed in each minute of the last hour, oldest first.
+
+        The last entry is the current minute.
+        """
         done = self._done.get(name, {})
         return [done.get(minute, 0) for minute in range(self._now - SAMPLES_MAX + 1, self._now + 1)]
 

@@ -110,7 +110,11 @@ class Admin(Handlers):
         return redirect(path_of("admin", "tasks", params.task_id, did="cancelled"))
 
     async def requeue(self, request: PageRequest) -> Response:
-        """Requeue a dead or cancelled task, optionally with the tasks that died without its result."""
+        """Requeue a dead or cancelled task.
+
+        If the form asks for it, also requeue the downstream tasks that failed because this task gave no
+        result.
+        """
         task_id, downstream = request.task_id(), bool(request.form_value("downstream"))
         task: models.TaskView = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
         if task.state == "cancelled" or downstream:
@@ -146,7 +150,11 @@ class Admin(Handlers):
 
 
 def _return_path(request: PageRequest) -> str:
-    """Return the page that submitted the form, or the queue list if that page is not an expected one."""
+    """Return the path to redirect to after a form is submitted.
+
+    This is the form's `next` field if it names the overview or this queue's page. Otherwise it is the queue
+    list.
+    """
     own = path_of("admin", "queues", request.path_params["queue"])
     return next((path for path in ("/admin", own) if request.form_value("next") == path), "/admin/queues")
 

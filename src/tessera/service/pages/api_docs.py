@@ -200,7 +200,7 @@ def _model(schema: Schema) -> str | None:
 
 
 def _kind(schema: Schema) -> tuple[str, str | None]:
-    """Return a readable description of a schema's type, and the model that it refers to."""
+    """Return a readable description of a schema's type, and the name of the referenced model or None."""
     if "anyOf" in schema:
         return " or ".join(_kind(subschema)[0] for subschema in schema["anyOf"]), _model(schema)
     if "$ref" in schema:

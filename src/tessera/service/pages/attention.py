@@ -1,6 +1,6 @@
 """The summary of what needs attention: dead tasks, open questions, stalled queues and expired leases.
 
-Every page shows its totals in the navigation bar.
+The summary's totals appear in the navigation bar of every page.
 """
 
 from __future__ import annotations
@@ -67,7 +67,10 @@ class Attention(Struct, frozen=True):
 
     @property
     def total(self) -> int:
-        """The sum of the counts in the overview's section headings, shown in its badge."""
+        """The number of items that need attention, shown in the navigation badge of the overview page.
+
+        It equals the sum of the counts in that page's section headings.
+        """
         return self.dead + self.question_count + len(self.stalled_queues) + len(self.lapsed_workers)
 
 
@@ -79,15 +82,16 @@ class AttentionCache:
         self._cache: dict[str | None, tuple[int, Attention]] = {}
 
     def invalidate(self, request: PageRequest) -> None:
-        """Drop the signed-in key's cached summary, after it has changed something."""
+        """Drop the cached summary for the signed-in API key. Call this after the user changes something."""
         self._cache.pop(request.caller.key_id, None)
 
     async def page(
         self, request: PageRequest, template: str, status: int = HTTPStatus.OK, **context: Any
     ) -> Response:
-        """Render a page in a thread, because a large one would block the event loop.
+        """Render a page in a thread, because rendering a large page would block the event loop.
 
-        The template also gets `attention`, for the navigation bar, and `now`, unless `context` sets it.
+        The template gets two variables in addition to `context`. `attention` is the summary for the
+        navigation bar. `now` is the current time, unless `context` already sets it.
         """
         attention = await self.summary(request)
         context.setdefault("now", rfc3339(self._actions.runtime.now_us()))
@@ -108,9 +112,10 @@ class AttentionCache:
         return found
 
     async def suggest_queue(self, request: PageRequest, error: TesseraError) -> TesseraError:
-        """Return `error`, or one that suggests a similar name if the requested queue does not exist.
+        """Improve a `NotFound` error for a misspelled queue by suggesting a similar queue name.
 
-        Only queues that the signed-in key can access are suggested.
+        Only queues that the signed-in key can access are suggested. If there is nothing to suggest, `error`
+        is returned unchanged.
         """
         name = request.path_params.get("queue") or request.fields.get("queue")
         if not isinstance(error, NotFound) or not name:
@@ -120,7 +125,10 @@ class AttentionCache:
         return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
 
     async def open_questions(self, request: PageRequest, queue: str | None) -> list[models.Question]:
-        """Return the open non-blocking questions that the signed-in key may answer."""
+        """Return the open questions that the signed-in key may answer.
+
+        Only non-blocking questions are included, meaning that the worker keeps running after it asks.
+        """
         params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
         found: models.Questions = await self._actions.read(request, "questions", params)
         return [
@@ -166,7 +174,10 @@ class AttentionCache:
 def without_resolved_dead(
     queues: dict[str, models.QueueHealth], settled: dict[str, int]
 ) -> dict[str, models.QueueHealth]:
-    """Return queue health with requeued and dismissed tasks subtracted from the dead counts."""
+    """Return each queue's health, with its dead count reduced by the tasks already requeued or dismissed.
+
+    `settled` holds the number of such tasks, keyed by queue name.
+    """
     return {
         name: replace(queue, dead=max(0, queue.dead - settled.get(name, 0))) for name, queue in queues.items()
     }
@@ -178,7 +189,11 @@ def totals_by_state(queues: dict[str, models.QueueHealth]) -> dict[str, int]:
 
 
 def _may_answer(request: PageRequest, question: models.Question) -> bool:
-    """Return True if the key covers the question's kind, and either is an admin key or did not ask it."""
+    """Return True if the signed-in API key may answer the question.
+
+    The key must have access to the question's task kind. Only an admin key may answer a question that it
+    asked itself.
+    """
     caller = request.caller
     covered = caller.kinds is None or question.kind in caller.kinds
     return covered and (caller.admin or caller.key_id != question.asked_key)

@@ -144,7 +144,7 @@ class Changes:
         )
 
     async def undo(self, request: PageRequest, change_id: str) -> Progress:
-        """Undo a change, except for tasks that a worker has started since."""
+        """Undo a bulk change. Tasks that a worker has started since the change are left as they are."""
 
         async def apply_batch(progress: Progress, batch: list[str]) -> None:
             if batch[0] == _CANCELLED:
@@ -214,10 +214,11 @@ class Changes:
         *,
         unresolved: bool = False,
     ) -> AsyncIterator[list[str]]:
-        """Yield the ids of the selected tasks in transaction-sized batches.
+        """Yield the ids of the selected tasks, in batches small enough for one transaction each.
 
-        With `unresolved`, a filter skips tasks that were already requeued or dismissed. All ids are collected
-        before the first batch, because changing one task can move others out of the filter.
+        If `unresolved` is True and the selection is a filter, tasks that were already requeued or dismissed
+        are skipped. All ids are collected before the first batch is yielded, because changing one task can
+        make other tasks stop matching the filter.
         """
         if not isinstance(selection, models.TaskFilter):
             for batch in _split(selection):
@@ -242,7 +243,11 @@ class Changes:
             yield batch
 
     async def _affected_batches(self, request: PageRequest, change_id: str) -> AsyncIterator[list[str]]:
-        """Yield batches of the task ids affected by a change, each preceded by the kind of change."""
+        """Yield the ids of the tasks that a bulk change affected, in batches.
+
+        The first item of each batch is not an id. It says what happened to the batch's tasks, such as being
+        cancelled or edited.
+        """
         beyond = 0
         while True:
             params = models.AskChange(change_id=change_id, beyond=beyond)

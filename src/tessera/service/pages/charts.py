@@ -65,8 +65,8 @@ class Picture(Struct, frozen=True):
 def picture(task: Relative, relatives: Sequence[Relative], edges: Iterable[EdgeRow]) -> Picture:
     """Lay out a task and its related tasks in columns.
 
-    From left to right: the parent and dependencies, the task, then descendants by generation. Dependents
-    share the first descendant column.
+    The task's parent and dependencies are in a column to its left. To its right, each generation of
+    descendants gets a column. Tasks that depend on this task share a column with its children.
     """
     columns: dict[int, list[Relative]] = {}
     for member in [*relatives, task]:
@@ -98,7 +98,10 @@ def _column(member: Relative) -> int:
 
 
 def _line(start: Node, end: Node, *, depends: bool) -> Line:
-    """Return a curve from `start`'s right edge to `end`'s left edge, or around the side within a column."""
+    """Return a curve from the right edge of `start` to the left edge of `end`.
+
+    If `end` is not to the right of `start`, the curve loops around to the right edge of `end` instead.
+    """
     y1, y2 = start.y + NODE_HEIGHT // 2, end.y + NODE_HEIGHT // 2
     x1 = start.x + NODE_WIDTH
     if start.x < end.x:

@@ -19,7 +19,11 @@ ENDS: Final = {
 
 
 class LeaseRecord(Struct, frozen=True):
-    """A lease's holder, start and end. The end is None if the lease is live or that event was not read."""
+    """One lease of a task: who held it, when it started and when it ended.
+
+    `ended_at` is None if the lease is still active, or if the event that ended the lease was not among the
+    events read.
+    """
 
     fencing_token: int
     worker: str | None

@@ -20,7 +20,7 @@ class LimitPages(Handlers):
     """Handlers for viewing and changing a queue's limits."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show the limits, their current use, any pauses, and the number of tasks held back."""
+        """Show a queue's limits, how much of each is in use, any pauses, and how many tasks are held back."""
         check_query(request.fields, "after")
         params = request.path_params | request.fields
         found: models.Limits = await self._actions.read(
@@ -33,7 +33,7 @@ class LimitPages(Handlers):
         )
 
     async def define(self, request: PageRequest) -> Response:
-        """Set the limit in the form, or remove it if the form has no numbers."""
+        """Set a limit to the numbers in the submitted form. If the form has no numbers, remove the limit."""
         numbers = {
             name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)
         }
@@ -43,7 +43,10 @@ class LimitPages(Handlers):
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))
 
     async def pause(self, request: PageRequest) -> Response:
-        """Pause the queue, kind or resource for a duration. A duration of 0 resumes it."""
+        """Pause a queue, task kind or resource for the duration in the form.
+
+        A duration of 0 ends the pause.
+        """
         try:
             pause = seconds(request.form_value("duration"))
         except ValueError as error:
@@ -54,7 +57,10 @@ class LimitPages(Handlers):
 
 
 def _params_from_form(request: PageRequest, model: Any, **fields: object) -> Any:
-    """Build a request for the queue, or for the kind or resource named in the form."""
+    """Build an operation's parameters from the queue in the URL path and from `fields`.
+
+    If the form names a task kind or a resource, that name is included too.
+    """
     scope = {name: value for name in _SCOPE_FIELDS if (value := request.form_value(name).strip())}
     return models.decode(strict_json({**request.path_params, **scope, **fields}), model)
 

@@ -43,7 +43,7 @@ class Overview(Handlers):
         )
 
     async def queues(self, request: PageRequest) -> Response:
-        """Show the queues that the key can access, those with the most dead tasks first."""
+        """Show the queues that the signed-in key can access, sorted with the most dead tasks first."""
         check_query(request.fields, "change")
         attention = await self._attention.summary(request, refresh=True)
         queues: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())

@@ -71,7 +71,7 @@ class PageRequest:
         return values[0] if len(values) == 1 else ""
 
     def task_id(self) -> str:
-        """Return the task id in the path. Raise `NotFound` if it is too long to be one."""
+        """Return the task id in the URL path. Raise `NotFound` if it is longer than any valid task id."""
         task_id = self.path_params["task_id"]
         if len(task_id) > 128:
             raise NotFound("this task does not exist")
@@ -208,7 +208,10 @@ class PublicPage:
         self._gzipped = gzip.compress(self._plain, 6, mtime=0)
 
     def response(self, request: PageRequest, policy: tuple[bytes, bytes]) -> Response:
-        """Return the page with a content security policy, gzipped if the browser accepts that."""
+        """Return the page with a content security policy header.
+
+        The body is gzipped if the browser accepts gzip.
+        """
         headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"vary", b"accept-encoding")]
         accepted = request.http.headers.last(b"accept-encoding") or b""
         parts = [part.strip().split(b";") for part in accepted.lower().split(b",")]

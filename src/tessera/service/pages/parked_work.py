@@ -111,9 +111,10 @@ class Work(Handlers):
         return await self._actions.read(request, _PARKED_TASK, TaskRef(task_id=request.task_id()))
 
     async def _form(self, request: PageRequest, mode: str | None, form_error: str | None) -> Response:
-        """Render a parked task's form, keeping the submitted values if there is an error.
+        """Render the form for answering a parked task. After an error, the form keeps the submitted values.
 
-        By default, the form has individual fields if the task's schema allows it.
+        `mode` selects separate fields, plain text or JSON. The default is separate fields, if they can be
+        generated from the task's schema.
         """
         found = await self._load_task(request)
         fields = _fields(found)
@@ -137,7 +138,7 @@ class Work(Handlers):
 
 
 def _answer_json(request: PageRequest, mode: str, fields: list[schema_form.Field] | None) -> bytes:
-    """Convert the submitted fields, text or JSON to a JSON answer."""
+    """Return the submitted answer as JSON. `mode` says whether it was entered as fields, text or JSON."""
     if mode == "text":
         return encode(request.form_value("input").replace("\r\n", "\n"))
     if mode == "json":
@@ -157,7 +158,10 @@ def _fields(found: dashboard_queries.ParkedTask) -> list[schema_form.Field] | No
 
 
 def _park(request: PageRequest) -> int:
-    """Return the number of the park that the form was rendered for."""
+    """Return the form's `park` number, which says which of the task's requests for input is being answered.
+
+    A task can be parked several times, and each time has its own number.
+    """
     text = request.form_value("park")
     if not text.isascii() or not text.isdigit() or not 0 < len(text) < 16:
         raise InvalidRequest("the form has no park number; reload the page")

@@ -16,7 +16,7 @@ class RetentionPage(Handlers):
     """Handlers for viewing and changing retention periods."""
 
     async def show(self, request: PageRequest) -> Response:
-        """List the retention periods, and preview what the one in the query would delete."""
+        """List the retention periods. If the query string proposes a period, preview what it would delete."""
         check_query(request.fields, "what", "name", "days", "did")
         retention: models.Retention = await self._actions.read(request, "retention", Nothing())
         proposed = {

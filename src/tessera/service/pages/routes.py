@@ -61,7 +61,10 @@ class PageRoute(Struct, frozen=True):
 
     @property
     def area(self) -> str:
-        """The part of the web UI that the page belongs to. The root and static files belong to the board."""
+        """The section of the web UI that the page belongs to, such as `/admin`.
+
+        The root URL and static files count as part of `/board`.
+        """
         return next((area for area in _AREAS if self.template.startswith(area)), "/board")
 
     @property

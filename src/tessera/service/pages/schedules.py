@@ -60,11 +60,11 @@ class SchedulePages(Handlers):
         return await self._set_paused(request, paused=True)
 
     async def resume(self, request: PageRequest) -> Response:
-        """Resume a schedule from its next slot."""
+        """Resume a paused schedule, starting from the next time that it is due."""
         return await self._set_paused(request, paused=False)
 
     async def run(self, request: PageRequest) -> Response:
-        """Enqueue a schedule's task now and redirect to it."""
+        """Enqueue a schedule's task now, and redirect to the new task's page."""
         enqueued: models.Enqueued = await self._actions.write(request, "run_schedule", _schedule_ref(request))
         return redirect(path_of("admin", "tasks", enqueued.task_id))
 

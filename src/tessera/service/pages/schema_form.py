@@ -140,7 +140,10 @@ def _choices(schema: dict[str, Any]) -> tuple[str, ...] | None:
 
 
 def _value(field: Field, given: list[str]) -> bytes | None:
-    """Return a field's value as JSON, or None if it is empty. Empty required text becomes `""`."""
+    """Return a field's submitted value as JSON, or None if the field was left empty.
+
+    A required text field that was left empty becomes `""`.
+    """
     if field.widget == "choices":
         if not set(given) <= set(field.choices):
             raise InvalidRequest(f"{field.label}: must be one of the listed choices")

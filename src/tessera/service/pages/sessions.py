@@ -1,8 +1,8 @@
 """Web UI sessions.
 
-A session represents an API key, is stored under the hash of its secret, and is valid only for the web UI.
-Every operation still checks that the key is valid. Sessions are held in memory, so a restart signs everyone
-out and backups never contain them.
+A session stands in for an API key and is valid only for the web UI. Each session has its own secret and is
+stored under the hash of that secret. Every operation still checks that the API key is valid. Sessions are
+held in memory, so a restart signs everyone out and backups never contain sessions.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class Sessions:
         return self._runtime.token()
 
     def guest_token(self, secret: str) -> str:
-        """Return the sign-in form's CSRF token for that form's cookie secret."""
+        """Return the CSRF token for the sign-in form, derived from the `secret` in the visitor's cookie."""
         return hmac.new(self._pepper, _FORM + secret.encode(), hashlib.sha256).hexdigest()
 
     def _drop_expired(self) -> None:

@@ -89,7 +89,10 @@ class Tasks(Handlers):
         )
 
     async def _find(self, request: PageRequest, params: models.FindTasks) -> tuple[models.FoundTasks, int]:
-        """Search until the page is full, and return it with the number of scans used."""
+        """Repeat the task search until the page is full. Return the page and the number of searches made.
+
+        The page may be short if the matches run out or `SCANS_MAX` searches have been made.
+        """
         page, scans = await self._actions.read(request, "find_tasks", params), 1
         while is_short(page, params.limit) and scans < SCANS_MAX:
             rest = replace(params, limit=params.limit - len(page.tasks), after=page.next)
@@ -111,8 +114,8 @@ class Tasks(Handlers):
     ) -> models.TaskCount:
         """Count the matching tasks that a bulk action can change.
 
-        These are the unfinished tasks or, when filtering by dead or cancelled, those not yet requeued or
-        dismissed.
+        Normally these are the unfinished tasks. If the filter selects dead or cancelled tasks, the count
+        covers the tasks that have not been requeued or dismissed yet.
         """
         state = filters.get("state")
         if not request.caller.admin or not total.count or state in (*UNFINISHED, "done"):

@@ -84,7 +84,7 @@ def path_of(*parts: str, **fields: str | None) -> str:
 
 
 def ago(stamp: str, now: str) -> str:
-    """Format a time relative to `now` in its largest unit, such as `5 min ago` or `in 2 h`."""
+    """Format a time relative to `now`, using a single unit, such as `5 min ago` or `in 2 h`."""
     seconds = seconds_between(instant_us(now), instant_us(stamp))
     if abs(seconds) < _JUST_NOW_SECONDS:
         return "just now"
@@ -93,7 +93,7 @@ def ago(stamp: str, now: str) -> str:
 
 
 def lasted(begin: str, end: str) -> str:
-    """Format the time between two timestamps in its largest unit."""
+    """Format the time between two timestamps using a single unit, such as `5 min`."""
     return _one_unit(max(0, seconds_between(instant_us(end), instant_us(begin))))
 
 
