@@ -1,4 +1,7 @@
-"""Open, serve and maintain stores. This is the only module that chooses a storage engine and a runtime."""
+"""Open, serve and maintain stores.
+
+This is the only module that chooses a storage engine and a runtime (the source of time and randomness).
+"""
 
 from __future__ import annotations
 
@@ -45,8 +48,8 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
     Args:
         url: A file path, `sqlite:///path`, `postgresql://...`, `d1://...`, or the `http://` or `https://` URL
             of a running service. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
-        key: An API key that limits the store to the key's permissions. Without one, a file or database has
-            all permissions, and a service uses the key in `TESSERA_KEY`.
+        key: An API key that limits the store to the key's permissions. Without a key, a file or database
+            is opened with all permissions, and requests to a service use the key in `TESSERA_KEY`.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
 
     Returns:
@@ -86,7 +89,8 @@ def serve(
         tls: The paths of a certificate and its private key.
         insecure: Allow plain HTTP on an address other than loopback.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
-        beside: Callables that each return the `Gauge`s of a component running alongside the service.
+        beside: Sources of extra metrics. Each is a callable that returns the `Gauge`s of a component that
+            runs alongside the service.
         **given: Settings that override the environment. None values are ignored.
 
     Raises:
@@ -130,7 +134,8 @@ def restore(
     """Restore a store from a backup.
 
     Leases in the backup are ended. New fencing tokens, event numbers and result numbers are higher than any
-    issued since the backup, so workers from before the restore cannot write.
+    issued since the backup. Workers from before the restore therefore hold outdated tokens, and their writes
+    are rejected.
 
     Args:
         file: The path of the backup.
@@ -163,11 +168,13 @@ def restore(
 
 
 def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> models.Epoch:
-    """Invalidate all leases and fencing tokens after a store was restored by another tool, such as
-    `pg_restore`.
+    """Invalidate all of a store's leases and fencing tokens.
 
-    New fencing tokens, event numbers and result numbers are higher than any issued before. Stop everything
-    that uses the store first. `restore` does this automatically.
+    Call this after restoring a store with another tool, such as `pg_restore`. It is not needed after
+    `tessera.restore`. First stop every process that uses the store.
+
+    The store then starts a new epoch: new fencing tokens, event numbers and result numbers are higher than
+    any issued before.
 
     Args:
         url: The store's file or database. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
@@ -207,8 +214,8 @@ def migrate_store(
 ) -> models.Moved:
     """Copy a whole store between SQLite, PostgreSQL and D1, preserving every row, number and receipt.
 
-    Neither store may be in use. The copy is compared with the source and verified before it can be opened,
-    and the source is left unchanged. If the migration is interrupted, call this again to resume it.
+    Neither store may be in use. The copy cannot be opened until it has been compared with the source and
+    verified. The source is left unchanged. If the migration is interrupted, call this again to resume it.
 
     Args:
         source: The path or URL of the existing store.
@@ -262,9 +269,10 @@ def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> model
 
 
 def existing(url: Where | None = None) -> None:
-    """Raise `NotFound` if the store's file does not exist, so that inspecting a store never creates one.
+    """Raise `NotFound` if the store's file does not exist.
 
-    PostgreSQL and D1 databases are not checked, because they exist before they contain a store.
+    Opening a missing file would create a new store, so call this before opening a store only to inspect it.
+    PostgreSQL and D1 databases are not checked, because such a database exists before it contains a store.
     """
     url = resolve_store_url(url)
     if not (is_database(url) or is_d1(url)):
@@ -272,7 +280,10 @@ def existing(url: Where | None = None) -> None:
 
 
 class LocalTransport:
-    """The transport for a store in this process, with all permissions or with those of an API key."""
+    """The transport that runs operations directly on a store opened in this process.
+
+    Operations run with all permissions, unless the transport is restricted to an API key.
+    """
 
     def __init__(
         self,
@@ -293,7 +304,8 @@ class LocalTransport:
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation and return its response once the changes are durable.
 
-        An operation that waits is polled, because there is no notification when another process changes the
+        A request that asks to wait, such as a claim with `wait_seconds`, is repeated until it has a result or
+        the time is up. Polling is necessary because there is no notification when another process changes the
         store.
         """
         row = SURFACE[verb]
@@ -339,7 +351,7 @@ class LocalTransport:
         return self._keeper()
 
     def close(self) -> None:
-        """Close the engine and the ordered log."""
+        """Close the storage engine, and the ordered log that decides lite claims."""
         self._engine.close()
         self._log.close()
 

@@ -1,7 +1,7 @@
 """The table of all operations: their request and response models, permissions and HTTP routes.
 
-The library, the HTTP client and routes, the OpenAPI document, the MCP tools and the reference pages are
-driven by this table. CLI commands are written by hand; the table only names each operation's command for the
+This table drives the library, the HTTP client and routes, the OpenAPI document, the MCP tools and the
+reference pages. CLI commands are written by hand; the table only names each operation's command for the
 documentation.
 """
 
@@ -26,8 +26,9 @@ Tool = Literal["core", "wide"] | None
 class Row(Struct, frozen=True, dict=True):
     """One operation: its function, models and required permissions, and the interfaces that offer it.
 
-    Functions are given as paths within this package and models as names in `tessera.models`. Both are
-    imported on first use, so that running one operation does not load the others.
+    A function is given as a dotted path within this package. A model is given as a name in `tessera.models`.
+    Functions and models are imported on first use, so that running one operation does not load the other
+    operations.
     """
 
     does: Verb | str  # the function; a generator of steps if it needs several transactions
@@ -76,7 +77,7 @@ class Row(Struct, frozen=True, dict=True):
         return self.method == "GET"
 
     def run(self) -> Guarded:
-        """Return the operation wrapped in a check of the caller's API key."""
+        """Return the operation's function, wrapped so that the caller's API key is checked first."""
         from tessera.access.guard import Guarded  # imported lazily: clients do not need it
 
         many = None if self.many is None else _import_function(self.many)

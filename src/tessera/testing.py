@@ -109,7 +109,10 @@ def temporary_store(world: World | None = None) -> Iterator[Tessera]:
 
 
 class LoopThread:
-    """The service's event-loop storage engine, run in a thread so that synchronous tests can use it."""
+    """The service's storage engine, running on an event loop in a background thread.
+
+    This lets synchronous tests use the engine.
+    """
 
     def __init__(self, path: str, runtime: Runtime) -> None:
         """Start the thread and open the store on its event loop.
@@ -176,7 +179,9 @@ class LoopThread:
 
 
 def open_on_loop(path: str, *, runtime: Runtime | None = None) -> Tessera:
-    """Open a store on the service's event-loop engine, on which concurrent operations share commits.
+    """Open a store with the storage engine that the service uses.
+
+    This engine runs on an event loop, and commits concurrent operations together.
 
     Args:
         path: The store's SQLite file.
@@ -191,7 +196,7 @@ def open_on_loop(path: str, *, runtime: Runtime | None = None) -> Tessera:
 
 
 def die_at(point: str, command: Sequence[str], *, timeout: float = 60) -> None:
-    """Run a command and assert that it is ended at a crash point.
+    """Run a command, make it crash at a named point in Tessera's code, and assert that it did.
 
     Args:
         point: The crash point, as "name", or "name:N" for the Nth time it is reached.
@@ -241,7 +246,7 @@ class Service:
 
 @contextmanager
 def serving(store: str | Path, *, port: int = 0, log: str | Path = os.devnull) -> Iterator[Service]:
-    """Serve a store from a subprocess on the loopback interface, and terminate it on exit.
+    """Serve a store from a subprocess on the loopback interface, until the `with` block ends.
 
     The subprocess does not inherit `TESSERA_*` environment variables.
 

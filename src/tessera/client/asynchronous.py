@@ -53,7 +53,7 @@ class AsyncTessera(AsyncVerbs):
             secret: The API key.
 
         Returns:
-            A store that shares this one's connections. Closing either closes both.
+            A store that shares this one's connections. Closing either store closes both.
         """
         return AsyncTessera(self._transport.as_key(secret))
 
@@ -71,7 +71,8 @@ class AsyncTessera(AsyncVerbs):
 class AsyncHttpTransport:
     """The async HTTP transport to one service, with one API key.
 
-    Use it on one event loop. A forked child opens its own connections and can use it on a loop of its own.
+    Use the transport on only one event loop per process. A forked child process opens its own connections, so
+    the child can use the transport on its own event loop.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Fork-safe ownership of a client's connections."""
+"""Give each process its own HTTP connections, so that a client is safe to use after a fork."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ AnyPool = TypeVar("AnyPool", bound=Pool)
 
 
 class Connections(Generic[AnyPool]):
-    """A connection pool that is recreated in a forked child.
+    """A connection pool that is recreated in a forked child process.
 
-    Two processes that read from the same connection would receive each other's responses.
+    If parent and child shared a connection, they would receive each other's responses.
     """
 
     def __init__(self, make: Callable[[], AnyPool]) -> None:

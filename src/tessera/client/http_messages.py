@@ -1,6 +1,7 @@
 """Build the HTTP request for an operation and parse its response, without doing any I/O.
 
-Both directions are driven by `SURFACE`, so a new operation needs no change here.
+Requests and responses are both derived from the table of operations, `SURFACE`, so a new operation needs no
+change here.
 
 Why: docs/decisions/clients-and-workers.md#one-interface-for-every-store
 """
@@ -80,10 +81,12 @@ class Key:
 
 
 def key_or_none(secret: str | None) -> Key | None:
-    """Return the given API key, else the one in `TESSERA_KEY`, else None (`health` needs no key).
+    """Return the given API key, or by default the key in `TESSERA_KEY`.
 
-    The literal `${TESSERA_KEY}` counts as no key, because some launchers pass it on when the variable is
-    unset.
+    Return None if there is no key. This is not an error, because the `health` operation needs no key.
+
+    If the variable contains the literal text `${TESSERA_KEY}`, it is treated as unset. Some launchers pass
+    that placeholder on unexpanded when they have no value for it.
     """
     if secret is None:
         secret = setting(os.environ.get(KEY_VARIABLE, "")) or None
@@ -105,12 +108,12 @@ class Sent(Struct, frozen=True):
     repeatable: bool  # the request is idempotent
 
     def __repr__(self) -> str:
-        """Omit the headers, because they contain the API key."""
+        """Show the method and path. The headers are omitted because they contain the API key."""
         return f"Sent({self.method} {self.path})"
 
 
 class Received(Struct, frozen=True):
-    """An HTTP response. Header names are lower case, or the mapping is case-insensitive."""
+    """An HTTP response. Look up its headers by their lowercase names."""
 
     status: int
     headers: Mapping[str, str]
@@ -127,8 +130,9 @@ class Wire:
 
     @property
     def is_tls(self) -> bool:
-        """True if the service uses HTTPS. Only then are the CA certificates loaded, which takes about 0.1
-        s.
+        """True if the service uses HTTPS.
+
+        Clients load the CA certificates only for HTTPS, because loading them takes about 0.1 seconds.
         """
         return self.url.startswith("https://")
 
@@ -162,7 +166,7 @@ class Wire:
         return Sent(row, row.method, path, named, query, headers, content, waits, is_repeatable)
 
     def decode(self, sent: Sent, received: Received) -> Any:
-        """Decode a response into the operation's model, or raise the error that it contains."""
+        """Decode an HTTP response into the operation's response model, or raise the error that it reports."""
         row, status, headers, content = sent.row, received.status, received.headers, received.content
         if status == 204:
             return models.Empty(retry_after_seconds=_retry_after(headers) or 1)
@@ -195,7 +199,7 @@ class Wire:
 
 
 def connect_error(url: str, name: str) -> Unavailable:
-    """Return the error for a failed connection. `name` is the kind of failure."""
+    """Return the error for a failed connection. `name` is the kind of failure, such as "ConnectTimeout"."""
     return Unavailable(
         f"{_UNREACHABLE} at {url} ({name}); check that `tessera serve` is running", definite=True
     )
@@ -227,13 +231,16 @@ def _required(model: type[models.Model]) -> frozenset[str]:
 
 
 def _without_nulls(row: Row, fields: dict[str, Raw]) -> dict[str, Raw]:
-    """Drop null fields, except required ones, for which null is a value."""
+    """Drop optional request fields that are null. Required fields are kept, because null is their value."""
     required = _required(row.ask)
     return {name: value for name, value in fields.items() if name in required or bytes(value) != b"null"}
 
 
 def _seconds(value: Raw | None) -> float:
-    """Return a wait field's seconds, or 0 if it is missing or invalid. The service reports invalid values."""
+    """Return the number of seconds in a request field such as `wait_seconds`.
+
+    Return 0 if the value is missing or invalid. An invalid value is left for the service to reject.
+    """
     try:
         return msgspec.json.decode(value or b"0", type=float)
     except msgspec.ValidationError:
@@ -241,8 +248,10 @@ def _seconds(value: Raw | None) -> float:
 
 
 def _in_header(row: Row, document: bytes, value: Raw) -> str:
-    """Return a field as a header value. An unsafe value is validated by the request model, which rejects
-    it.
+    """Return a request field's value as text for an HTTP header.
+
+    If the value is not a string of visible ASCII characters, first validate the whole request, so that an
+    invalid value raises `InvalidRequest` before anything is sent.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
@@ -251,7 +260,11 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
 
 
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
-    """Return a field as a path segment. A value that could alter the path is validated by the model first."""
+    """Return a request field's value as text for a segment of the URL path.
+
+    If the value contains characters that could alter the path, first validate the whole request, so that an
+    invalid value raises `InvalidRequest` before anything is sent.
+    """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
         models.decode(document, row.ask)
@@ -277,7 +290,7 @@ def _bytes_of(body: bytes | BinaryIO) -> bytes:
 
 
 def _content(sent: Sent, headers: Mapping[str, str], content: bytes, *, partial: bool) -> models.Content:
-    """Build `Content` from a download. A complete download is checked against its hash again."""
+    """Build `Content` from a download. Unless the download is partial, check the bytes against their hash."""
     sha256, first, size = headers["etag"].strip('"'), 0, len(content)
     if partial:
         span, _, whole = headers["content-range"].removeprefix("bytes ").partition("/")
@@ -311,7 +324,10 @@ def _read(content: bytes, model: type[Model]) -> Model:
 
 
 def _read_submitted(content: bytes, _model: type[Model]) -> Model:
-    """Decode a list that mixes receipts and problem documents. Only receipts have a `sha256`."""
+    """Decode the response to a batch submit, in which each item is a receipt or an error (problem document).
+
+    Receipts are recognized by their `sha256` field.
+    """
     decoded = msgspec.json.decode(content, type=dict[str, list[dict[str, Any]]])["results"]
     return models.Submitted(
         [msgspec.convert(result, models.Receipt) if "sha256" in result else result for result in decoded]
@@ -319,7 +335,11 @@ def _read_submitted(content: bytes, _model: type[Model]) -> Model:
 
 
 def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
-    """Mark an enqueue response if its header names tasks that already existed with a different brief."""
+    """Flag an enqueue response if a task already existed with a different brief (input).
+
+    The service lists such tasks in the `OTHER_BRIEFS` header. Without that header, the response is returned
+    unchanged.
+    """
     if not (indexes := headers.get(OTHER_BRIEFS)):
         return response
     if isinstance(response, models.EnqueuedBatch):
@@ -340,7 +360,10 @@ def _retry_after(headers: Mapping[str, str]) -> int | None:
 
 
 def _error_from_response(status: int, headers: Mapping[str, str], content: bytes) -> TesseraError:
-    """Return the error in a response, or derive one from the status if a proxy responded."""
+    """Return the error that a failed response describes.
+
+    If the body is not a Tessera error, as when a proxy responded, derive the error from the HTTP status.
+    """
     error = _error_from_problem(content) or _error_from_status(status)
     if (seconds := _retry_after(headers)) is not None:
         error.extra["retry_after_seconds"] = seconds

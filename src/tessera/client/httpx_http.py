@@ -42,8 +42,8 @@ def url_of(wire: Wire, sent: Sent) -> httpx.URL:
 def failure(error: Exception, url: str) -> TesseraError:
     """Convert an httpx exception to a `TesseraError`.
 
-    The message names only the service URL, which the caller provided and which contains no key. httpx's own
-    message is omitted because it may contain sensitive details.
+    httpx's own message is omitted because it may contain sensitive details. The service URL is safe to
+    include: the caller provided it, and it contains no API key.
     """
     if isinstance(error, httpx.InvalidURL | httpx.UnsupportedProtocol):
         return InvalidRequest("the service URL is not valid")
@@ -73,7 +73,7 @@ class HttpxHttp:
         return self._http.is_closed
 
     def exchange(self, sent: Sent) -> Received:
-        """Send a request and return the response. Raise `TesseraError` if there is none."""
+        """Send a request and return the response. Raise `TesseraError` if no response arrives."""
         try:
             response = self._http.request(
                 sent.method,

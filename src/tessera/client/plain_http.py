@@ -1,7 +1,7 @@
 """A minimal HTTP client on raw sockets, used when there is no proxy and no TLS.
 
-Importing httpx takes longer than running most CLI commands. Failures are named after httpx's exception
-classes, so that error messages are the same with both clients.
+This client exists because importing httpx takes longer than running most CLI commands. Failures are named
+after httpx's exception classes, so that error messages are the same with this client and with httpx.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class PlainHttp:
         return Received(reply.status, reply.headers, _decoded(reply))
 
     def close(self) -> None:
-        """Close the idle connections. Those in use are closed when their response arrives."""
+        """Close the idle connections. A connection that is in use is closed when its response arrives."""
         self.is_closed = True
         while self._idle:
             self._idle.pop()[0].close()
@@ -119,7 +119,11 @@ class _Reply:
         self.keep_alive = False  # the connection can be reused
 
     def feed(self, chunk: bytes) -> None:
-        """Parse the next bytes. Empty bytes mean end of file, which completes a response without a length."""
+        """Parse the next bytes received from the server.
+
+        An empty `chunk` means that the server closed the connection. If the headers declare neither a length
+        nor a transfer encoding, this completes the response. Otherwise it raises `EOFError`.
+        """
         if chunk:
             self._parser.feed_data(chunk)
         elif self._has_headers and not {"content-length", "transfer-encoding"} & self.headers.keys():
@@ -178,7 +182,10 @@ def _decoded(reply: _Reply) -> bytes:
 
 
 def _is_readable(connection: socket.socket) -> bool:
-    """Return True if an idle connection is readable, meaning that it was closed or has unexpected data."""
+    """Return True if an idle connection is readable, which makes it unsafe to reuse.
+
+    An idle connection is readable only if the server closed it or sent unexpected data.
+    """
     poller = select.poll()
     poller.register(connection, select.POLLIN)
     return bool(poller.poll(0))

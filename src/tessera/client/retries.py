@@ -37,10 +37,10 @@ class RetryPolicy(Struct, frozen=True):
     def pause(
         self, error: TesseraError, repeatable: bool, tried: int, uniform: Callable[[float, float], float]
     ) -> float | None:
-        """Return the delay before the next attempt, or None to give up.
+        """Return the seconds to wait before retrying a failed request, or None to give up.
 
-        Give up if the retries are used up, the error is permanent, or the request may have taken effect and
-        is not idempotent.
+        Give up if no retries are left, if the error is permanent, or if the service asks for too long a wait.
+        Also give up on a request that is not idempotent (`repeatable`) and may already have taken effect.
         """
         is_temporary = isinstance(error, Unavailable | RateLimited)
         if tried > self.retries or not is_temporary or not (error.definite or repeatable):

@@ -19,7 +19,7 @@ class Http(Pool, Protocol):
     """A thread-safe pool of HTTP connections to a service."""
 
     def exchange(self, sent: Sent) -> Received:
-        """Send a request and return the response. Raise `TesseraError` if there is none."""
+        """Send a request and return the response. Raise `TesseraError` if no response arrives."""
 
     def close(self) -> None:
         """Close the connections."""
@@ -113,7 +113,11 @@ class Client(Tessera):
 
 
 def _http_for(wire: Wire, runtime: Runtime) -> Callable[[], Http]:
-    """Return a factory for the lightest connection pool that can reach the service."""
+    """Return a function that creates a connection pool for the service.
+
+    The pool is a `PlainHttp` where possible, because httpx is slow to import. Proxies, TLS and unusual URLs
+    need httpx.
+    """
     proxy = proxy_for(wire.url)
     if proxy is None and supports(wire.url):
         return lambda: PlainHttp(wire.url, runtime)

@@ -21,12 +21,14 @@ class BlobMethods:
     # Blobs
 
     def put_blob(self, data: bytes | BinaryIO, *, for_object: bool = False) -> str:
-        """Store up to 16 MiB under the content's SHA-256. Storing the same bytes again changes nothing.
+        """Store up to 16 MiB as a blob, identified by its SHA-256.
+
+        Storing the same bytes again changes nothing.
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: Set by imports to mark the bytes as an object's content, so that retention removes
-                them with the last version that uses them.
+            for_object: Mark the blob as the content of an object. Retention then removes the blob together
+                with the last object version that uses it. Used when importing an export.
 
         Returns:
             The SHA-256 in hex, which identifies the blob.
@@ -146,7 +148,7 @@ class BlobMethods:
         Raises:
             NotFound: The bucket does not exist.
             VersionConflict: The current version is not `expected_version`. The error's
-                `extra["current_version"]` has the actual one.
+                `extra["current_version"]` holds the current version.
         """
         return self._put(
             "put_object",
@@ -288,7 +290,10 @@ def _range(start: int | None, stop: int | None) -> str | None:
 
 
 def _joined(content: models.Content) -> bytes:
-    """Join the content's pieces, freeing each as it is copied to limit peak memory."""
+    """Join the content's pieces into one bytes object.
+
+    Each piece is freed once it has been copied, to limit peak memory.
+    """
     pieces = content.pieces
     if len(pieces) == 1:
         return pieces[0]

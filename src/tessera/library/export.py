@@ -33,7 +33,8 @@ class ExportMethods:
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: 2 is complete. 1 omits everything that readers of format 1 would reject.
+            format: The version of the export format. Format 2 includes all data. Format 1 omits whatever a
+                program that reads only format 1 would reject.
 
         Returns:
             The `entries` as JSON values, and the `next` cursor, which is None on the last page.
@@ -53,15 +54,14 @@ class ExportMethods:
         queues: Iterable[str] | None = None,
         conflicts: Iterable[str] = (),
     ) -> models.Imported:
-        """Import a batch of export entries in one transaction. Most callers should use `import_lines`
-        instead.
+        """Import a batch of export entries in one transaction.
 
-        Requires admin permission.
+        Most callers should use `import_lines` instead. Requires admin permission.
 
         Args:
             entries: Up to 1,000 entries, in export order.
-            finish: Complete the import. Send this with no entries after the last batch, and repeat it while
-                the response's `left` is True.
+            finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
+                that call while the response's `left` is True.
             queues: The queues that `finish` applies to. Defaults to all.
             conflicts: The `conflicts` returned by earlier calls.
 

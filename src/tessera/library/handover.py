@@ -63,9 +63,10 @@ class HandoverMethods:
     def note(
         self, text: str, task_id: str | None = None, *, queue: str | None = None, worker: str | None = None
     ) -> models.Note:
-        """Add a note to a task, even one that has ended, or to a queue.
+        """Add a note to a task or a queue. The task may already have ended.
 
-        Later leases of the task, or of any task in the queue, include the note in their handover.
+        Workers that later claim the task receive the note in their lease's `handover`. A note on a queue is
+        included for every task in that queue.
 
         Args:
             text: The note, up to 8 KiB.
@@ -161,8 +162,9 @@ class HandoverMethods:
         limit: int = 100,
         after: str | None = None,
     ) -> models.Questions:
-        """List one page of questions with their answers, oldest first. Includes the questions of parked
-        tasks.
+        """List one page of questions with their answers, oldest first.
+
+        The questions of parked tasks are included.
 
         Args:
             task_id: Only questions about this task.
@@ -180,9 +182,9 @@ class HandoverMethods:
         return self._call("questions", task_id=task_id, queue=queue, open=open, limit=limit, after=after)
 
     def answer(self, question_id: str, answer: Any, *, worker: str | None = None) -> models.Question:
-        """Answer a question. If a task is parked on the question, the task resumes.
+        """Answer a question. If a parked task is waiting for this answer, the task resumes.
 
-        The API key that asked cannot answer, unless it is an admin key.
+        A question cannot be answered with the API key that asked it, unless that key is an admin key.
 
         Args:
             question_id: The question's id.
@@ -224,7 +226,7 @@ class HandoverMethods:
             queue: The queue's name.
 
         Returns:
-            The instructions for all kinds first, then those for individual kinds.
+            The instructions that apply to every task, followed by the instructions for specific task kinds.
 
         Raises:
             NotFound: The queue does not exist.

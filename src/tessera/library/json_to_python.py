@@ -37,7 +37,8 @@ def with_values(response: Any) -> Any:
 def _nested(model: type) -> tuple[str, ...]:
     """Return the names of a model's fields that may contain JSON documents.
 
-    Annotations are inspected as strings, because evaluating them would take longer than a command's request.
+    Type annotations are compared as strings rather than evaluated. Evaluating them would take longer than the
+    request that a CLI command makes.
     """
     if not issubclass(model, models.Model):
         return ()

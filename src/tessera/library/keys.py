@@ -25,7 +25,8 @@ class KeyMethods:
                 name: A label for the key.
                 queues: The queues that the key can access. Default: `["*"]` (all).
                 kinds: The task kinds that the key can access. Default: `["*"]` (all).
-                effect_classes: The effect classes that the key holds. Default: `["read"]`.
+                effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
+                    `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
                     claims). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
@@ -36,8 +37,8 @@ class KeyMethods:
             The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.
 
         Raises:
-            ScopeDenied: The key includes "public" and the approval is missing, used, expired or for another
-                grant.
+            ScopeDenied: The "public" effect class was requested, but the approval is missing, already used,
+                expired or issued for different permissions.
             NotFound: The workspace does not exist.
 
         Example:
@@ -54,7 +55,8 @@ class KeyMethods:
             **grant: The permissions of the key, as they will be passed to `issue_key`.
                 queues: The queues that the key can access. Default: `["*"]` (all).
                 kinds: The task kinds that the key can access. Default: `["*"]` (all).
-                effect_classes: The effect classes that the key holds. Default: `["read"]`.
+                effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
+                    `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
                     claims). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.

@@ -32,8 +32,8 @@ class LimitMethods:
         Args:
             queue: The queue's name.
             kind: Limit only tasks of this kind. Cannot be combined with `resource`.
-            resource: Limit only tasks that use this resource. "account:*" limits each resource that starts
-                with "account:" separately.
+            resource: Limit only tasks that use this resource. A pattern such as "account:*" gives each
+                matching resource its own separate limit.
             at_once: The maximum number of tasks leased concurrently.
             per_minute: The maximum number of tasks started in any minute.
 
@@ -59,8 +59,8 @@ class LimitMethods:
             after: The `next` cursor of the previous page.
 
         Returns:
-            The `limits`, the usage of the queue, its kinds and its resources in `used`, the number of ready
-            tasks that are `held_back`, and the `next` cursor.
+            The `limits` and the `next` cursor. `used` has the current usage of the queue, its task kinds and
+            its resources. `held_back` is the number of ready tasks that are kept from starting.
 
         Raises:
             NotFound: The queue does not exist.

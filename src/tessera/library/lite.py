@@ -1,4 +1,4 @@
-"""`Tessera` methods for workspaces and lite claims."""
+"""`Tessera` methods for workspaces (tenants) and lite claims (claims decided by an ordered log)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from tessera.library.typed_arguments import LiteTaskFields
 
 
 class LiteMethods:
-    """The methods of `Tessera` for workspaces (tenants) and lite claims, which an ordered log decides."""
+    """The methods of `Tessera` for workspaces (tenants) and lite claims.
+
+    In a lite claim, agents compete for a task, and the order of their messages in a log decides who gets it.
+    """
 
     _call: Callable[..., Any]
     _all_pages: Callable[[str], list[Any]]
@@ -46,7 +49,7 @@ class LiteMethods:
             role_id: An id that starts with "role_".
             name: The display name.
             topic_id: The log topic that receives the role's claims. Defaults to a new topic in the store's
-                own log, and cannot be changed later.
+                own log. A role's topic cannot be changed later.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
             accounts: The accounts whose messages in the topic are valid.
 
@@ -153,19 +156,22 @@ class LiteMethods:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Compete for the next task in a workspace's queue. The order of messages in the log picks the
-        winner.
+        """Try to claim the next task in a workspace's queue.
+
+        The claim is published to an ordered log. If several agents claim the same task, the order of their
+        messages in the log decides who gets it.
 
         Args:
             queue_id: The queue's name.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The roles to claim in. Defaults to all of the agent's roles.
-            lease_seconds: The duration of the lease. Defaults to the role's setting, then to the queue's.
+            role_ids: The roles in which the agent acts. Defaults to all of the agent's roles.
+            lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
+                setting if the role has none.
 
         Returns:
-            `Claimed` with the lease and the proof of the win, `NoTasks`, or `Rejected` with a reason. Each
-            has a `status`.
+            `Claimed` with the lease and proof that this claim won, `NoTasks`, or `Rejected` with a reason.
+            Each has a `status`.
         """
         return self._call(
             "claim_next",
@@ -184,18 +190,22 @@ class LiteMethods:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Compete for a specific task in a workspace. The order of messages in the log picks the winner.
+        """Try to claim a specific task in a workspace.
+
+        The claim is published to an ordered log. If several agents claim the same task, the order of their
+        messages in the log decides who gets it.
 
         Args:
             task_id: The task's id.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The roles to claim in. Defaults to all of the agent's roles.
-            lease_seconds: The duration of the lease. Defaults to the role's setting, then to the queue's.
+            role_ids: The roles in which the agent acts. Defaults to all of the agent's roles.
+            lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
+                setting if the role has none.
 
         Returns:
-            `Claimed` with the lease and the proof of the win, `Missed` if the task went to another agent, or
-            `Rejected` with a reason. Each has a `status`.
+            `Claimed` with the lease and proof that this claim won, `Missed` if the task went to another
+            agent, or `Rejected` with a reason. Each has a `status`.
 
         Raises:
             NotFound: The task does not exist.
@@ -253,7 +263,9 @@ class LiteMethods:
         after: str | None = None,
         task_id: str | None = None,
     ) -> models.Claims:
-        """List one page of lite claims, both won and lost, oldest first.
+        """List one page of lite claims (claims decided by an ordered log), oldest first.
+
+        Both successful and unsuccessful claims are listed.
 
         Args:
             workspace_id: Only claims in this workspace.
@@ -282,7 +294,9 @@ class LiteMethods:
     def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of a role's topic in the ordered log, in the format of a mirror node.
+        """Read one page of messages from the log topic that receives a role's claims.
+
+        The messages have the format that a Hedera mirror node returns.
 
         Args:
             role_id: The role's id.
@@ -301,7 +315,7 @@ class LiteMethods:
         )
 
     def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret with which a workspace's ids are concealed in the ordered log.
+        """Get the secret that is used to conceal a workspace's ids in the log of lite claims.
 
         Args:
             workspace_id: The workspace's id.
@@ -318,12 +332,12 @@ class LiteMethods:
         return found.secret
 
     def recover_claims(self) -> models.Recovered:
-        """Finish lite claims that were interrupted at least a minute ago.
+        """Finish lite claims (claims decided by an ordered log) that were interrupted at least a minute ago.
 
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            The numbers of claims that are now `claimed`, `missed` or `void`, and of proofs `verified`.
+            How many claims are now `claimed`, `missed` or `void`, and how many proofs were `verified`.
         """
         return self._call("recover_claims")
 

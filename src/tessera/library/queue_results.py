@@ -37,7 +37,11 @@ class QueueResults(Struct, frozen=True):
 
 
 def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) -> TaskResult:
-    """Combine a task, its summary and its last result. The task may have expired or been cancelled since."""
+    """Build a `TaskResult` from a task, its summary (`line`) and the last of its submitted results.
+
+    The error normally comes from the task rather than from the last result, because a later lease may have
+    expired or the task may have been cancelled.
+    """
     last = submits[-1] if submits else None
     error = task.last_error if task.state == "dead" else task.cancel_reason or task.last_error
     if last is not None and last.ok:

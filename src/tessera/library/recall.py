@@ -1,4 +1,4 @@
-"""`Tessera` methods for searching records, objects and reflexes."""
+"""`Tessera` methods for searching records, objects and saved advice (reflexes)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class RecallMethods:
         """Search the text of records and objects ("nouns"), in any language.
 
         Args:
-            query: The words to search for. There are no operators.
+            query: The words to search for. Search operators are not supported.
             store: Search only this record store.
             bucket: Search only this bucket. With both `store` and `bucket`, both are searched.
             limit: The maximum number of matches, up to 100.

@@ -22,7 +22,7 @@ class RecordMethods:
         """Write the next version of a record (compare-and-swap). Earlier versions are kept.
 
         Args:
-            store: The record store's name. It is created on the first write.
+            store: The record store's name. The record store is created on the first write.
             key: The record's key.
             value: Any JSON value of up to 1 MiB.
             expected_version: The record's current version, or None if the record must not exist yet.
@@ -32,7 +32,7 @@ class RecordMethods:
 
         Raises:
             VersionConflict: The current version is not `expected_version`. The error's
-                `extra["current_version"]` has the actual one.
+                `extra["current_version"]` holds the current version.
 
         Example:
             record = store.put_record("settings", "mail", {"batch": 10})
@@ -151,7 +151,7 @@ class RecordMethods:
         """Append an item to a feed.
 
         Args:
-            feed: The feed's name. It is created with its first item.
+            feed: The feed's name. The feed is created when its first item is published.
             payload: Any JSON value.
 
         Returns:

@@ -16,13 +16,14 @@ class RetentionMethods:
     def set_retention(self, what: str, name: str, days: float | None) -> models.Term:
         """Set how long one type of data is kept. Requires admin permission.
 
-        Older data is permanently removed from then on. Call `expired` first to see how much that is.
+        Older data is permanently removed from then on. Call `expired` first to see how much would be removed.
 
         Args:
-            what: The type of data: a queue's "tasks", "outputs" or "events", a feed's "items", or the
-                superseded versions of a store's "records" or a bucket's "objects".
-            name: The queue, feed, store or bucket. "*" applies to each one that has no retention period of
-                its own.
+            what: The type of data. For a queue: "tasks", "outputs" or "events". For a feed: "items". For a
+                record store: "records". For a bucket: "objects". Only superseded versions of records and
+                objects are removed.
+            name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
+                retention period of their own.
             days: The retention period, or None to keep the data forever.
 
         Returns:
@@ -30,7 +31,7 @@ class RetentionMethods:
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
-            InvalidState: The queue belongs to a workspace, whose tasks are always kept.
+            InvalidState: The queue belongs to a workspace. A workspace's tasks are always kept.
         """
         return self._call("set_retention", what=what, name=name, days=days)
 
@@ -38,8 +39,8 @@ class RetentionMethods:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            Each retention period with the number of items it has removed, and the signed root hash of the
-            receipts of removed tasks.
+            Each retention period, with the number of items that it has removed. Also the signed root hash of
+            the Merkle tree that holds the receipts of removed tasks.
         """
         return self._call("retention")
 
@@ -49,10 +50,11 @@ class RetentionMethods:
         Requires admin permission.
 
         Args:
-            what: The type of data: a queue's "tasks", "outputs" or "events", a feed's "items", or the
-                superseded versions of a store's "records" or a bucket's "objects".
-            name: The queue, feed, store or bucket. "*" applies to each one that has no retention period of
-                its own.
+            what: The type of data. For a queue: "tasks", "outputs" or "events". For a feed: "items". For a
+                record store: "records". For a bucket: "objects". Only superseded versions of records and
+                objects are removed.
+            name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
+                retention period of their own.
             days: The retention period to preview.
 
         Returns:
@@ -60,12 +62,14 @@ class RetentionMethods:
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
-            InvalidState: The queue belongs to a workspace, whose tasks are always kept.
+            InvalidState: The queue belongs to a workspace. A workspace's tasks are always kept.
         """
         return self._call("expired", what=what, name=name, days=days)
 
     def remove_expired(self) -> int:
-        """Remove all data past its retention period now, instead of gradually. Requires admin permission.
+        """Immediately remove all data that is past its retention period.
+
+        Without this call, such data is removed gradually. Requires admin permission.
 
         Returns:
             The number of items removed.
@@ -80,10 +84,13 @@ class RetentionMethods:
     def removed_task(self, task_id: str, size: int | None = None) -> models.RemovedTaskView:
         """Get the receipts of a task that retention has removed, with a proof for each.
 
+        The receipts of removed tasks are kept in a Merkle tree whose root hash is signed. A proof shows that
+        its receipt is in that tree.
+
         Args:
             task_id: The removed task's id.
-            size: Prove against the earlier signed root that covered this many receipts. Defaults to the
-                current root.
+            size: Build the proofs for an earlier root: the one signed when the tree held this many receipts.
+                Defaults to the current root.
 
         Returns:
             The receipts with their inclusion proofs, the signed root and the public key.

@@ -29,8 +29,8 @@ class ScheduleMethods:
                 cron: A five-field cron expression. For example, "0 3 * * 1" is Mondays at 03:00.
                 timezone: The time zone of `cron`, such as "Europe/Berlin". Default: "UTC".
                 every_seconds: A fixed interval, aligned to the Unix epoch.
-                missed: Which runs to make up after a time in which no service or worker was running: "none",
-                    "last" (default) or "all" (at most 100).
+                missed: Which missed runs to enqueue after downtime, when no service or worker was running:
+                    "none", "last" (default) or "all" (at most 100).
                 overlap: What to do if the previous task has not ended: "wait" for it (default), "skip" this
                     run, "cancel" the previous task, or "allow" both.
                 paused: If True, no tasks are enqueued.
@@ -105,7 +105,7 @@ class ScheduleMethods:
 
         Returns:
             The new task's id. If `overlap` is "skip" and the previous task has not ended, nothing is enqueued
-            and that task's id is returned.
+            and the previous task's id is returned.
 
         Raises:
             NotFound: The schedule does not exist.

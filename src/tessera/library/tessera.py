@@ -82,9 +82,9 @@ class Tessera(
 ):
     """An open store, with one method per operation. Create one with `tessera.open`.
 
-    A store is safe to use from several threads, and works as a context manager. Opened directly on a file or
-    database it has all permissions; `as_key` restricts it to those of an API key. Durations are in seconds,
-    and timestamps are RFC 3339 strings in UTC.
+    A store is safe to use from several threads, and works as a context manager. A store that is opened
+    directly on a file or database has all permissions. Use `as_key` to get a view with only an API key's
+    permissions. Durations are in seconds, and timestamps are RFC 3339 strings in UTC.
 
     All errors are subclasses of `TesseraError`, defined in `tessera.errors`. Each method lists its specific
     errors. In addition, any method can raise:
@@ -119,13 +119,13 @@ class Tessera(
     def as_key(self, secret: str) -> Tessera:
         """Return a view of this store that has only an API key's permissions.
 
-        The key is checked on each operation, which raises `Unauthorized` if it is not valid.
+        The key is checked on each operation. If the key is not valid, the operation raises `Unauthorized`.
 
         Args:
             secret: The API key.
 
         Returns:
-            A store that shares this one's connections. Closing either closes both.
+            A store that shares this one's connections. Closing either store closes both.
         """
         return Tessera(self._transport.as_key(secret))
 
@@ -148,8 +148,8 @@ class Tessera(
     def define_queue(self, name: str, **settings: Unpack[QueueSettings]) -> models.QueueConfig:
         """Create a queue, or update the given settings of an existing one.
 
-        Omitted settings keep their current value, or get their default in a new queue. Live leases keep their
-        hard deadline. Requires admin permission.
+        Omitted settings keep their current value, or get their default in a new queue. Changing
+        `lease_seconds` does not affect the maximum duration of existing leases. Requires admin permission.
 
         Args:
             name: The queue's name.
@@ -161,10 +161,11 @@ class Tessera(
                     600.
                 max_attempts: The number of failures after which a task is dead (dead-lettered), from 1 to 20.
                     Default: 3.
-                backoff_base_seconds: The longest delay before the first retry, doubled after each further
-                    failure. Up to 30 days. Default: 30.
+                backoff_base_seconds: The longest delay before the first retry. This bound doubles after each
+                    further failure. Up to 30 days. Default: 30.
                 backoff_cap_seconds: The longest delay before any retry. Up to 30 days. Default: 900.
-                weight: The queue's share of claims that name several queues, from 1 to 1,000. Default: 1.
+                weight: The queue's relative share when a worker claims from several queues, from 1 to 1,000.
+                    Default: 1.
                 paused: If True, no tasks can be claimed. Default: False.
 
         Returns:
@@ -250,7 +251,7 @@ class Tessera(
             **fields: Any of the following.
                 queue: The name of an existing queue.
                 kind: The type of work. Workers choose tasks and handlers by kind.
-                brief: The task's input: a dict of up to 1 MiB as JSON.
+                brief: The task's input: a dict of up to 1 MiB when encoded as JSON.
                 title: A label for task lists. Derived from the brief by default.
                 priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
                 effect_class: What the task may change: "read" (default), "write-internal", "write-repo" or
@@ -260,7 +261,8 @@ class Tessera(
                 depends_on: The ids of up to 100 tasks that must end before this one starts.
                 delay_seconds: How long to wait before the task can be claimed, up to 30 days.
                 cancel_after_seconds: Cancel the task if it has not ended after this long. Default: never.
-                unique_key: A deduplication key. While another task in the queue holds it, no task is created.
+                unique_key: A deduplication key. No task is created while another task in the queue holds the
+                    same key.
                 unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"
                     (default).
                 unique_seconds: How long the task keeps its `unique_key` after it succeeds.
@@ -286,7 +288,7 @@ class Tessera(
 
         Args:
             tasks: One dict per task, with the fields of `enqueue`. A task can depend on an earlier task in
-                the batch that has a `task_id`.
+                the batch, if the earlier task has an explicit `task_id`.
 
         Returns:
             The task ids, in the order given.
@@ -329,7 +331,7 @@ class Tessera(
     ) -> models.Tasks:
         """List one page of tasks, oldest first.
 
-        A page may be shorter than `limit` if its briefs are large.
+        A page may have fewer than `limit` tasks if their briefs (inputs) are large.
 
         Args:
             queue: Only tasks in this queue.
@@ -353,7 +355,7 @@ class Tessera(
             task_id: The task's id.
 
         Returns:
-            The results, oldest first. The last result of a done task has its `output`.
+            The results, oldest first. If the task is done, the last result holds the task's `output`.
 
         Raises:
             NotFound: The task does not exist.
@@ -413,15 +415,15 @@ class Tessera(
         return self._call("cancel", task_id=task_id, reason=reason)
 
     def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
-        """Run a dead task again, as a successor that takes its place in the workflow.
+        """Retry a dead task by creating a successor: a new task that replaces the dead one in its workflow.
 
-        A warning is logged for each parent or dependent that no longer waits, and if a child or dependency of
-        the successor has failed too. Requires admin permission.
+        A warning is logged for each parent or dependent task that no longer waits for the result. A warning
+        is also logged if a child or dependency of the successor has failed too. Requires admin permission.
 
         Args:
             task_id: The dead task's id.
-            downstream: Also requeue the parents and dependents that died without its result.
-            from_scratch: Do not inherit its children, resume inputs or checkpoint.
+            downstream: Also requeue the parent and dependent tasks that died for lack of this task's result.
+            from_scratch: Start the successor without the dead task's children, resume inputs and checkpoint.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -429,7 +431,7 @@ class Tessera(
         Raises:
             NotFound: The task does not exist.
             InvalidState: The task is not dead, another task holds its unique key, or retention has removed an
-                input that it needs.
+                input that the task needs.
         """
         options = _only_set(downstream=downstream, from_scratch=from_scratch)
         successor = self._call("requeue", task_id=task_id, **options)
@@ -459,9 +461,10 @@ class Tessera(
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
-            idempotency_key: Makes the request safe to repeat: the same key returns the same lease while it is
-                live.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the request safe to repeat: the same key returns the same lease until that
+                lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
 
@@ -504,9 +507,10 @@ class Tessera(
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
-            idempotency_key: Makes the request safe to repeat: the same key returns the same lease while it is
-                live.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the request safe to repeat: the same key returns the same lease until that
+                lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
 
@@ -546,9 +550,10 @@ class Tessera(
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
-            idempotency_key: Makes the request safe to repeat: the same key returns those of its leases that
-                are still live.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the request safe to repeat: the same key returns the leases from the first
+                request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
 
@@ -589,9 +594,10 @@ class Tessera(
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
-            idempotency_key: Makes the request safe to repeat: the same key returns those of its leases that
-                are still live.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the request safe to repeat: the same key returns the leases from the first
+                request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
 
@@ -623,18 +629,19 @@ class Tessera(
         checkpoint: Any = None,
         renew: bool = False,
     ) -> models.Lease:
-        """Extend a lease, up to its hard deadline, and optionally report progress.
+        """Extend a lease and optionally report progress.
 
-        Call this at least every `lease.heartbeat_seconds`.
+        Call this at least every `lease.heartbeat_seconds`. A lease cannot be extended past its hard deadline,
+        which is set by the queue's `lease_seconds`.
 
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
             progress: A one-line status, shown in task lists.
             fraction: The completed share of the work, from 0 to 1.
-            checkpoint: Any JSON value of up to 64 KiB from which the next attempt can resume.
-            renew: Replace the lease with one that has a new hard deadline and a new fencing token, for work
-                that takes longer than the queue's `lease_seconds`. Use the new token from then on.
+            checkpoint: State from which the next attempt can resume: any JSON value of up to 64 KiB.
+            renew: Give the lease a new hard deadline, for work that takes longer than the queue's
+                `lease_seconds`. The renewed lease has a new fencing token, which you must use from then on.
 
         Returns:
             The lease with its new `expires_at`.
@@ -664,15 +671,15 @@ class Tessera(
     ) -> models.Receipt:
         """Submit a task's result and end the lease.
 
-        A successful result completes the task. After a failure the task is retried with backoff, or is dead
-        once it reaches the queue's `max_attempts`.
+        A successful result completes the task. After a failure, the task is retried with backoff. Once the
+        task has failed `max_attempts` times (a queue setting), it is dead and is not retried.
 
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
             output: Any JSON value of up to 1 MiB.
-            idempotency_key: A unique key for this result, conventionally "TASK_ID:FENCING_TOKEN". Repeating
-                it returns the first receipt and stores nothing.
+            idempotency_key: A unique key for this result, conventionally "TASK_ID:FENCING_TOKEN". Submitting
+                again with the same key returns the first receipt and stores nothing.
             ok: False if the attempt failed.
             error: What went wrong, up to 8 KiB.
 
@@ -714,8 +721,8 @@ class Tessera(
     def split(self, task_id: str, fencing_token: int, children: Iterable[Mapping[str, Any]]) -> list[str]:
         """Split a leased task into child tasks and end the lease.
 
-        The task waits until every child has ended. It can then be claimed again, with the children's outputs
-        in `lease.children`.
+        The task waits until every child has ended. The task can then be claimed again, with the children's
+        outputs in `lease.children`.
 
         Args:
             task_id: The leased task's id.
@@ -748,7 +755,8 @@ class Tessera(
     ) -> models.TaskView:
         """End a lease and let the task wait for input, without counting a failure.
 
-        Provide the input with `resume` or `answer`. The next lease has it in `lease.inputs`.
+        Provide the input with `resume` or `answer`. The next worker to claim the task finds the input in
+        `lease.inputs`.
 
         Args:
             task_id: The leased task's id.
@@ -777,20 +785,20 @@ class Tessera(
     def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
         """Provide the input that a parked task is waiting for, and make the task ready.
 
-        The API key that parked the task cannot resume it, unless it is an admin key.
+        A task cannot be resumed with the API key that parked it, unless that key is an admin key.
 
         Args:
             task_id: The parked task's id.
             input: Any JSON value.
-            park: The task's `parks` count when you read the question. Prevents answering a later question by
-                mistake.
+            park: The task's `parks` value (how often it has been parked) at the time you read the question.
+                Pass this to avoid answering a later question by mistake.
 
         Returns:
             The resumed task.
 
         Raises:
             NotFound: The task does not exist.
-            InvalidState: The task is not parked, or `park` is not its current park.
+            InvalidState: The task is not parked, or `park` differs from the task's current `parks` value.
             InvalidRequest: The input does not satisfy the task's `input_schema`.
         """
         return self._call("resume", task_id=task_id, input=input, park=park)
@@ -798,7 +806,7 @@ class Tessera(
     def read_lease(
         self, task_id: str, fencing_token: int, part: str, first: int = 0, length: int = 4096
     ) -> models.LeaseText:
-        """Read a byte range of one part of a live lease, as JSON text.
+        """Read part of an active lease's data, such as the brief, in chunks of JSON text.
 
         Args:
             task_id: The leased task's id.
@@ -836,8 +844,8 @@ class Tessera(
             delay_seconds: How long to wait before the task can be claimed again.
             pause_seconds: Also keep tasks that use the same resources from starting for this long, for
                 example after a provider's rate limit error.
-            resource: Pause only this resource. Defaults to the task's resources, or to its kind if it has
-                none.
+            resource: Pause only this resource. By default, all of the task's resources are paused. If the
+                task uses no resources, tasks of the same kind are paused instead.
 
         Returns:
             The released task.
@@ -855,12 +863,12 @@ class Tessera(
         )
 
     def reap(self) -> int:
-        """Process all overdue work: expired leases, due retries, timed-out parks and due schedules.
+        """Process everything that is due: expired leases, retries, timeouts of parked tasks, and schedules.
 
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            The number of expired leases, retries and parks that were processed.
+            The number of expired leases, retries and timed-out parked tasks that were processed.
         """
         return self._call("reap").reaped
 
@@ -898,7 +906,7 @@ class Tessera(
     ) -> models.Job:
         """Record a model job's status, usage or cost. Omitted values are unchanged.
 
-        Marking a job as cancelled while its lease is live fails the attempt.
+        If a job is marked as cancelled while its lease is still active, the attempt at the task fails.
 
         Args:
             job_id: The id given to `register_job`.
@@ -940,7 +948,8 @@ class Tessera(
             recount: Also count the task rows and compare them with the stored counters. This is slower.
 
         Returns:
-            The counts by queue name in `queues`. With `recount`, `agree` is True if both counts match.
+            The counts by queue name in `queues`. With `recount`, `agree` is True if the recount matches the
+            stored counters.
         """
         return self._call("counts", recount=recount)
 
@@ -994,7 +1003,10 @@ class Tessera(
         return with_values(self._transport.call(operation, strict_json(fields)))
 
     def _all_pages(self, operation: str) -> list[Any]:
-        """Fetch every page of a list operation, whose response field has the operation's name."""
+        """Fetch every page of a list operation and return all the items.
+
+        The response must hold its items in a field named after the operation, such as `queues`.
+        """
         page = self._call(operation, limit=limits.PAGE_MAX)
         items = getattr(page, operation)
         while page.next is not None:
@@ -1004,12 +1016,18 @@ class Tessera(
 
 
 def _listed(items: Iterable[Any] | None) -> Any:
-    """Convert an iterable to a list. Strings and non-iterables are left for the model to reject."""
+    """Convert an iterable to a list.
+
+    Strings and non-iterables are returned unchanged, so that request validation can reject them.
+    """
     return list(items) if isinstance(items, Iterable) and not isinstance(items, str) else items
 
 
 def _only_set(**fields: Any) -> dict[str, Any]:
-    """Keep only the fields that are set, because an older service rejects fields that it does not know."""
+    """Drop fields whose value is empty or false.
+
+    Unused options must not be sent, because an older service rejects fields that it does not know.
+    """
     return {name: value for name, value in fields.items() if value}
 
 

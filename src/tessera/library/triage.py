@@ -38,7 +38,8 @@ class TriageMethods:
                 state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
                 kind: Only tasks of this kind.
                 effect_class: Only tasks of this effect class.
-                worker: Only tasks that this worker holds or last submitted a result for.
+                worker: Only tasks that this worker has leased now, or whose last result this worker
+                    submitted.
                 error: Text that the last error contains, ignoring case.
                 text: Words that occur in the brief, output, error or notes.
                 cause: The `cause` of a group returned by `failures`.
@@ -110,20 +111,24 @@ class TriageMethods:
         from_scratch: bool = False,
         progress: Callable[[int], object] | None = None,
     ) -> models.Requeued:
-        """Requeue any number of dead or cancelled tasks, in any order, 200 per transaction.
+        """Retry any number of dead or cancelled tasks, by creating a successor (a new task) for each.
 
-        Requires admin permission.
+        The ids can be in any order. Each transaction handles up to 200 tasks. Requires admin permission.
 
         Args:
             task_ids: The tasks' ids.
-            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
-            downstream: Also requeue the parents and dependents that died without their results.
-            from_scratch: Do not inherit the named tasks' children, resume inputs or checkpoints.
+            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
+                calls.
+            downstream: Also requeue the parent and dependent tasks that died for lack of these tasks'
+                results.
+            from_scratch: Restart the tasks in `task_ids` without their children, resume inputs and
+                checkpoints.
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
-            The successors' ids by the old ids in `requeued`, the reason for each skipped task in
-            `passed_over`, the `change_id`, and `warnings` about tasks that still lack a result.
+            A summary with the `change_id`. `requeued` maps each old task id to its successor's id.
+            `passed_over` gives the reason for each skipped task. `warnings` reports tasks that still lack a
+            result that they need.
         """
         from tessera.triage.bulk_requeue import BulkRequeue  # imported lazily: few programs need it
 
@@ -144,7 +149,8 @@ class TriageMethods:
         Args:
             task_ids: The tasks' ids.
             reason: Why the tasks are cancelled.
-            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
+                calls.
             unstarted: Skip tasks that have ever been claimed.
 
         Returns:
@@ -176,7 +182,8 @@ class TriageMethods:
         Args:
             task_ids: The tasks' ids.
             dismissed: False removes the mark.
-            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
+                calls.
 
         Returns:
             The changed ids in `dismissed`, the reason for each skipped task in `passed_over`, and the
@@ -217,7 +224,8 @@ class TriageMethods:
             delay_seconds: Seconds from now until the tasks can be claimed. 0 removes the delay.
             cancel_after_seconds: Seconds from now until the tasks are cancelled. 0 means never.
             undo: Instead of editing, revert the edits of the change with this id.
-            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
+                calls.
 
         Returns:
             The `edited` ids, the reason for each skipped task in `passed_over`, and the `change_id` for
@@ -253,8 +261,8 @@ class TriageMethods:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The successors' ids by the old ids in `requeued`, and the `cancelled`, `dismissed` and `edited`
-            ids.
+            The ids of the `cancelled`, `dismissed` and `edited` tasks. `requeued` maps the id of each
+            requeued task to the id of the new task that replaced it.
         """
         part = self._call("change", change_id=change_id)
         requeued, cancelled, dismissed = part.requeued, part.cancelled, part.dismissed
@@ -277,15 +285,16 @@ class TriageMethods:
     def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        This cancels the change's successors that have not been claimed, requeues the tasks that it cancelled,
-        and reverts its dismissals and edits. It uses several transactions.
+        New tasks that the change created by requeuing are cancelled, unless they have been claimed. Tasks
+        that the change cancelled are requeued. Dismissals and edits are reverted. The undo uses several
+        transactions.
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored` (unedited) tasks, and
-            the reason for each skipped task in `passed_over`.
+            The `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored` (edits reverted)
+            tasks, and the reason for each skipped task in `passed_over`.
         """
         done = self.change(change_id)
         cancellation = self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)
@@ -307,10 +316,10 @@ class TriageMethods:
         )
 
     def workers(self) -> list[models.WorkerView]:
-        """List the workers that hold a task or had a lease expire within the last hour.
+        """List the workers that hold a lease now, and the workers whose lease expired within the last hour.
 
         Returns:
-            The workers, sorted by name, with the tasks that they hold and since when.
+            The workers, sorted by name, each with its leased tasks and the time at which each was claimed.
         """
         page = self.workers_page()
         found = page.workers
@@ -320,7 +329,9 @@ class TriageMethods:
         return list(found)
 
     def workers_page(self, beyond: str | None = None) -> models.Workers:
-        """List up to 1,000 workers that hold a task or had a lease expire within the last hour.
+        """List one page of up to 1,000 workers.
+
+        A worker is listed if it holds a lease now, or if one of its leases expired within the last hour.
 
         Args:
             beyond: The `next` cursor of the previous page.
@@ -333,7 +344,7 @@ class TriageMethods:
     def costs(
         self, queue: str | None = None, since: str | None = None, until: str | None = None
     ) -> models.Costs:
-        """Sum the cost of model jobs.
+        """Sum the cost of model jobs (recorded LLM calls).
 
         Args:
             queue: Only jobs in this queue.

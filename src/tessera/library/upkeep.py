@@ -23,14 +23,12 @@ class Keeper(Protocol):
         """Write a verified copy of the store."""
 
     def make_topic(self) -> models.MadeTopic:
-        """Create a topic for a role on the network that orders lite claims."""
+        """Create a topic on the Hedera network, to receive and order one role's lite claims."""
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> models.TopicsVerified:
-        """Replay the topics of lite claims from their first message and compare them with the stored
-        claims.
-        """
+        """Replay each topic of lite claims from its first message, and check the stored claims against it."""
 
     def new_epoch(self) -> models.Epoch:
         """Invalidate all outstanding leases and fencing tokens."""
@@ -44,14 +42,15 @@ class MaintenanceMethods:
     def verify(
         self, *, tell: ProgressCallback = ignore_progress, roots: Iterable[str] = ()
     ) -> models.Verified:
-        """Check the store's integrity by recomputing receipts, hashes, counts, chains, leases and the event
-        log.
+        """Check the store's integrity.
 
-        The check reads one consistent snapshot, and other processes can keep working.
+        The check recomputes receipts, hashes and counts. It also examines version histories, leases and the
+        event log. The check reads one consistent snapshot, and other processes can keep working.
 
         Args:
             tell: A progress callback, called as `tell(step, done, total)`.
-            roots: Signed roots that you saved earlier. The receipts of removed tasks must still match them.
+            roots: Signed root hashes that you saved earlier from `retention`. The check confirms that the
+                receipts of removed tasks still match these roots.
 
         Returns:
             A report. Problems are listed in it rather than raised.
@@ -85,7 +84,7 @@ class MaintenanceMethods:
 
         Raises:
             InvalidRequest: The file exists and `force` is not set, or the store is a remote service or on
-                PostgreSQL (use `pg_dump` there).
+                PostgreSQL (use `pg_dump` for PostgreSQL).
             ScopeDenied: The store was opened with an API key.
             Unavailable: Verification found problems and `unsound` is not set.
         """
@@ -101,20 +100,20 @@ class MaintenanceMethods:
     ) -> Iterator[dict[str, Any]]:
         """Export the store, or some of its queues, while other processes keep working.
 
-        Without `queues`, the export has queues with their tasks, records, feeds, buckets, objects and blobs.
-        Requires admin permission.
+        Without `queues`, the export contains every queue with its tasks, and all records, feeds, buckets,
+        objects and blobs. Requires admin permission.
 
         Args:
             queues: Export only these queues.
             records: Include all records. Defaults to True for the whole store and False with `queues`.
-            blobs: Include blobs and objects or, with `queues`, the blobs that they refer to. Defaults to True
-                for the whole store and False with `queues`.
+            blobs: Include blobs and objects. With `queues`, include only the blobs that those queues refer
+                to. Defaults to True for the whole store and False with `queues`.
             tell: A progress callback, called as `tell(step, done, total)`.
 
         Returns:
             An iterator over the export's lines, as dicts. Check the last line: `left_out` names what could
-            not be exported, and `not_exported` counts data that was not requested or that no export contains,
-            such as API keys.
+            not be exported. `not_exported` counts data that was not requested, and data that is never
+            exported, such as API keys.
 
         Raises:
             NotFound: A queue does not exist.
@@ -151,14 +150,14 @@ class MaintenanceMethods:
         return imported(self, lines, tell)
 
     def make_topic(self) -> str:
-        """Create a topic for a role on the network that orders lite claims.
+        """Create a topic on the Hedera network, to receive and order one role's lite claims.
 
         Returns:
             The topic's id, to pass to `define_role`.
 
         Raises:
-            InvalidRequest: Claims use the store's own log, which creates topics automatically, or the store
-                is a remote service.
+            InvalidRequest: The store is a remote service, or it orders claims in its own log instead of on
+                Hedera. The store's own log creates topics automatically.
             ScopeDenied: The store was opened with an API key.
         """
         return self._keeper().make_topic().topic_id
@@ -170,12 +169,16 @@ class MaintenanceMethods:
         mirror: str | None = None,
         tell: ProgressCallback = ignore_progress,
     ) -> models.TopicsVerified:
-        """Replay the ordered log of lite claims, recomputing hashes and winners and comparing every claim.
+        """Check the stored lite claims against the ordered log that decided them.
+
+        This replays the log, recomputes its hashes and works out again which claim won each task.
 
         Args:
             topic_id: Check only this topic.
-            mirror: The URL of a mirror node to read from. Defaults to the store's configured log.
-            tell: A progress callback, called as `tell(topic, done, total)` with numbers of messages.
+            mirror: The URL of a Hedera mirror node to read the log from. Defaults to the store's configured
+                log.
+            tell: A progress callback, called as `tell(topic, done, total)`. `done` and `total` count
+                messages.
 
         Returns:
             A report. Problems are listed in it rather than raised.

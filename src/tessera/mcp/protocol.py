@@ -1,7 +1,7 @@
 """Model Context Protocol messages, for a server that offers only tools.
 
-The server supports both kinds of protocol revision: those that start with an `initialize` handshake, and
-stateless ones, in which each request names its revision in `_meta`.
+The server supports two kinds of protocol revision (version). In older revisions, a session starts with an
+`initialize` handshake. In stateless revisions, each request names its revision in `_meta`.
 
 Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 """
@@ -99,7 +99,10 @@ class Message(Struct, frozen=True):
 
     @property
     def is_stateless(self) -> bool:
-        """True if the message names its own protocol revision and is not `initialize`."""
+        """True if the message uses the stateless protocol, in which `_meta` names the protocol revision.
+
+        An `initialize` request is never stateless.
+        """
         return self.method != "initialize" and self.meta().version is not UNSET
 
 
@@ -162,7 +165,10 @@ class Server:
         self._tools = tools
 
     async def answer(self, request: Message, call: Call, *, stateless: bool) -> bytes:
-        """Return the response to a request. Raise `Fault`, or whatever `call` raises."""
+        """Return the encoded response to a request.
+
+        Raise `Fault` if the request is invalid. Exceptions from `call`, which runs a tool, propagate.
+        """
         result = await (self._stateless(request, call) if stateless else self._handshake(request, call))
         return _encode({"jsonrpc": "2.0", "id": request.id, "result": result})
 

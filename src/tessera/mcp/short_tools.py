@@ -1,8 +1,10 @@
 """The compact tool set that `tessera mcp install` configures. To add a tool, add a row to `_ROWS`.
 
-Descriptions and schemas are minimal to save tokens, and results are not duplicated as text. Clients show a
-model only the first few kilobytes of a long result, or its start and end. A lease therefore starts with the
-fields that later calls need, and its large parts are read separately in chunks.
+Descriptions and schemas are minimal to save tokens, and results are not duplicated as text.
+
+MCP clients truncate a long result: the model sees only the first few kilobytes, or only the start and the
+end. A lease therefore starts with the fields that later calls need. The model reads the lease's large parts
+separately, in chunks.
 
 Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 """
@@ -30,7 +32,7 @@ UPDATE_BYTES_MAX: Final = 2_000  # limit on the notes and answers in a heartbeat
 
 
 class Outcome(Struct, frozen=True, omit_defaults=True):
-    """A child or dependency, with its state and output."""
+    """A child task or dependency of the leased task, with its state and output."""
 
     task_id: str
     kind: str
@@ -46,7 +48,11 @@ class CompactQuestion(Struct, frozen=True, omit_defaults=True):
 
 
 class CompactLease(Struct, frozen=True, omit_defaults=True):
-    """A compact lease. Parts that are too large are omitted and listed in `to_read` with their sizes."""
+    """A lease as the compact `claim` tool returns it.
+
+    Parts that are too large, such as a long brief, are omitted. `to_read` maps the name of each omitted part
+    to its size in bytes.
+    """
 
     task_id: str
     fencing_token: int
@@ -66,7 +72,11 @@ class CompactLease(Struct, frozen=True, omit_defaults=True):
 
 
 class Claimed(Struct, frozen=True, omit_defaults=True):
-    """A claim result: a lease, or null with a retry delay and the queue's remaining task counts."""
+    """The result of the compact `claim` tool.
+
+    If no task was claimed, `lease` is null. The other fields then give the delay before retrying and the
+    numbers of unfinished tasks.
+    """
 
     lease: CompactLease | None
     retry_after_seconds: int | UnsetType = UNSET
@@ -76,7 +86,11 @@ class Claimed(Struct, frozen=True, omit_defaults=True):
 
 
 class HeartbeatResult(Struct, frozen=True, omit_defaults=True):
-    """A heartbeat result: the new expiry, the new token if renewed, and notes and answers since the claim."""
+    """The result of the compact `heartbeat` tool.
+
+    It has the lease's new expiry time, and the notes and answers added since the task was claimed.
+    `fencing_token` is set only if the lease was renewed.
+    """
 
     expires_at: str
     fencing_token: int | UnsetType = UNSET
@@ -91,7 +105,11 @@ class QuestionId(Struct, frozen=True):
 
 
 class Receipt(Struct, frozen=True, omit_defaults=True):
-    """A compact receipt. If `replayed` is set, an earlier result was kept and nothing was stored."""
+    """The result of the compact `submit` tool.
+
+    `replayed` is True if the call repeated an earlier submit. The earlier result was then kept, and nothing
+    new was stored.
+    """
 
     state: str
     sha256: str
@@ -155,7 +173,10 @@ class ShortTool(Tool, frozen=True):
 
 
 class StructuredOnlyTool(Tool, frozen=True):
-    """A full-size tool in the compact set. Its result is structured content only, without a text copy."""
+    """A full-size tool that is offered in the compact set because it has no compact version.
+
+    To save tokens, the tool returns only structured content, without a text copy.
+    """
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Call the tool."""
@@ -174,7 +195,11 @@ def error_result(error: TesseraError) -> Result:
 
 
 def _compact_lease(lease: models.Lease) -> CompactLease:
-    """Build a compact lease with as many parts as fit, starting with the brief."""
+    """Build a compact lease that fits in `LEASE_BYTES_MAX`.
+
+    Parts are added in order, starting with the brief. A part that is too large or too deeply nested is listed
+    in `to_read` instead.
+    """
     parts: dict[str, Any] = {
         "brief": lease.brief,
         **_handover_parts(lease),
@@ -203,9 +228,10 @@ def _compact_lease(lease: models.Lease) -> CompactLease:
 
 
 def _handover_parts(lease: models.Lease) -> dict[str, Any]:
-    """Return the non-empty parts of a lease's handover.
+    """Return the lease's instructions, questions, notes and checkpoint, keyed by name. Omit empty parts.
 
-    Resume inputs stored by an older version have no question, and are included with an empty one.
+    Older versions of Tessera stored the input that resumed a parked task without storing the question. Such
+    an input is returned as the answer to an empty question.
     """
     handover = lease.handover
     if not isinstance(handover, models.Handover):
@@ -230,9 +256,10 @@ def _note(note: models.Note) -> str:
 
 
 async def _with_updates(lease: Any, arguments: dict[str, Any], execute: Execute) -> Any:
-    """Add the notes and answers received since the claim to a heartbeat result, if they are small enough.
+    """Build the heartbeat result, including the notes and answers added since the task was claimed.
 
-    An agent that has asked a question keeps working, and may call no other tool in the meantime.
+    They are delivered with the heartbeat because an agent keeps working after it asks a question, and may
+    call no other tool. If they are too large, the result tells the agent to fetch them with `read`.
     """
     token = lease.fencing_token if arguments.get("renew") else UNSET
     try:
@@ -291,7 +318,10 @@ def _claimed(response: Any) -> Claimed:
 
 
 async def _with_backlog(response: Any, arguments: dict[str, Any], execute: Execute) -> Any:
-    """Add the queue's task counts to an empty claim, so that the agent can decide whether to wait."""
+    """If a claim found no task, add the numbers of unfinished tasks to the response.
+
+    The agent uses these numbers to decide whether to wait for more work.
+    """
     if not isinstance(response, models.Empty):
         return response
     empty = Claimed(None, response.retry_after_seconds)
@@ -313,7 +343,7 @@ def _queues(arguments: dict[str, Any]) -> list[str]:
 
 
 def _with_key(arguments: dict[str, Any]) -> dict[str, Any]:
-    """Default a submit's idempotency key to `TASK_ID:FENCING_TOKEN`."""
+    """Add the idempotency key `TASK_ID:FENCING_TOKEN` to the arguments of a submit, if they have no key."""
     if arguments.get("idempotency_key") or not {"task_id", "fencing_token"} <= arguments.keys():
         return arguments
     return {**arguments, "idempotency_key": f"{arguments['task_id']}:{arguments['fencing_token']}"}
@@ -411,7 +441,10 @@ _encode = msgspec.json.Encoder().encode
 
 @cache
 def short_catalog(wide: bool) -> dict[str, Tool]:
-    """Return the compact tools by name. With `wide`, add the wide set's tools that have no compact form."""
+    """Return the compact tools, keyed by name.
+
+    With `wide`, also include the tools for enqueuing, querying and sharing that have no compact version.
+    """
     tools = {tool.name: tool for tool in map(_tool, _ROWS)}
     more = [tool_of(SURFACE[name]) for name in catalog(wide) if name not in tools]
     return {**tools, **{tool.name: StructuredOnlyTool(**structs.asdict(tool)) for tool in more}}
@@ -419,13 +452,13 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
 
 @cache
 def _backlog() -> Tool:
-    """Return the internal tool that fetches the backlog after an empty claim."""
+    """Return an internal tool that counts a queue's unfinished tasks. Used after a claim finds no task."""
     return _tool(Row("backlog", "", {"name": ""}, models.Backlog, lambda response: response))
 
 
 @cache
 def _handover() -> Tool:
-    """Return the internal tool that fetches the handover after a heartbeat."""
+    """Return an internal tool that fetches a task's notes and questions. Used after each heartbeat."""
     return _tool(Row("handover", "", {"task_id": ""}, models.Handover, lambda response: response))
 
 

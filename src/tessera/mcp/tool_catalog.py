@@ -1,4 +1,4 @@
-"""The full-size MCP tools, built from the table of operations."""
+"""The full-size MCP tools, built from the table of operations. See `short_tools` for the compact versions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 class Claimed(Model, frozen=True):
-    """A claim result: a lease, or null with a retry delay."""
+    """The result of the `claim` tool. If no task was claimed, `lease` is null and a retry delay is given."""
 
     lease: Lease | None
     retry_after_seconds: int | UnsetType = UNSET
@@ -53,8 +53,8 @@ class Tool(Struct, frozen=True):
     def ask(self, arguments: dict[str, Any]) -> tuple[Model, bytes]:
         """Validate arguments and return the request and its JSON encoding.
 
-        Raise `InvalidRequest` for unknown or invalid arguments. The message names them but never repeats
-        their values.
+        Raise `InvalidRequest` for unknown or invalid arguments. The error message names the arguments but
+        never includes their values.
         """
         if newer := self.hidden & arguments.keys():
             raise InvalidRequest(f"Unknown field '{min(newer)}'")
@@ -67,8 +67,8 @@ class Tool(Struct, frozen=True):
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Call the tool.
 
-        An error is returned as text for the model to read, because structured content must match the tool's
-        output schema.
+        An error is returned as text for the model to read. It cannot be structured content, which must match
+        the tool's output schema.
         """
         try:
             return tool_results.structured_and_text(self.encode(await execute(self, arguments)))
@@ -92,7 +92,11 @@ class Tool(Struct, frozen=True):
         }
 
     def encode(self, response: Any) -> bytes:
-        """Encode a response as over HTTP, except that a claim is wrapped so that its lease can be null."""
+        """Encode a response as the JSON that the HTTP API would return.
+
+        The response to a claim is wrapped in `Claimed`, whose `lease` is null if no task was claimed. A
+        task's `hidden` fields are omitted.
+        """
         if issubclass(self.row.ask, Claim):
             if isinstance(response, Empty):
                 response = Claimed(None, response.retry_after_seconds)
@@ -105,7 +109,10 @@ class Tool(Struct, frozen=True):
 
 
 def problem(error: TesseraError) -> bytes:
-    """Encode an error as a problem document with a `next` step. Internal errors lose their detail."""
+    """Encode an error as a JSON problem document, with advice on what to do in its `next` field.
+
+    The detail of an internal error is replaced by a generic message.
+    """
     if type(error) is TesseraError:
         error = TesseraError()
     document = error.problem()
@@ -115,7 +122,10 @@ def problem(error: TesseraError) -> bytes:
 
 @cache
 def catalog(wide: bool) -> dict[str, Tool]:
-    """Return the seven worker tools by name. With `wide`, add those for enqueuing, querying and sharing."""
+    """Return the seven tools that a worker needs, keyed by name.
+
+    With `wide`, also include the tools for enqueuing, querying and sharing.
+    """
     rows = (row for row in SURFACE.values() if row.tool == "core" or (wide and row.tool))
     return {row.name: tool_of(row, NEWER.get(row.name, frozenset())) for row in rows}
 
@@ -123,7 +133,8 @@ def catalog(wide: bool) -> dict[str, Tool]:
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
     """Build the tool for an operation, without the `hidden` request fields.
 
-    The output schema omits the fields in `NEWER`, so that it stays as it was released.
+    The output schema omits fields that were added after the tool was released (listed in `NEWER`), because
+    clients validate responses against the schema that they already have.
     """
     name = row.name
     response = Claimed if issubclass(row.ask, Claim) else row.answer

@@ -22,7 +22,10 @@ def structured_and_text(document: bytes) -> Result:
 
 
 def structured_only(document: bytes) -> Result:
-    """Return a document as structured content only, adding the text if it is nested too deeply."""
+    """Return a document as structured content only.
+
+    If the document is nested too deeply for clients to parse, also return it as text.
+    """
     return structured_and_text(document) if is_deep(document) else Result(None, Raw(document))
 
 

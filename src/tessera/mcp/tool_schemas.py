@@ -1,7 +1,7 @@
-"""Compact JSON Schemas for MCP tools, in which every byte costs tokens.
+"""Build JSON Schemas for MCP tools. The schemas are kept small, because every byte costs the model tokens.
 
 Optional arguments are not declared nullable, although null is accepted. Output fields are declared nullable
-where null can occur. Full-size schemas allow no additional properties.
+where null can occur. Schemas that have not been through `shortened` allow no additional properties.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ def input_schema(
     required: frozenset[str],
     hidden: frozenset[str] = frozenset(),
 ) -> Schema:
-    """Return a tool's input schema.
+    """Return a tool's input schema, built from the request `model`.
 
-    `texts` has descriptions by field name, `required` the fields that only the tool requires, and `hidden`
-    the model's fields that the tool does not offer.
+    `texts` holds descriptions, keyed by field name. `required` names fields that the tool requires although
+    the model does not. `hidden` names fields of the model that the tool does not offer.
     """
     return _Writer(texts, required, hidden, is_input=True).object(model)
 
@@ -38,10 +38,11 @@ def output_schema(model: type[Struct], hidden: frozenset[str] = frozenset()) -> 
 
 
 def shortened(schema: Schema, offered: Collection[str] | None = None, where: str = "") -> Schema:
-    """Reduce a schema to names, types and descriptions, without bounds.
+    """Reduce a schema to names, types and descriptions, dropping constraints such as `maximum`.
 
-    For an input schema, pass the `offered` fields: only these are kept and no others are allowed. An output
-    schema stays open, so that fields can be added later.
+    For an input schema, pass the field names to keep as `offered`. The result then allows no other fields.
+    For an output schema, omit `offered`. The result then allows additional properties, so that fields can be
+    added later.
     """
     short: Schema = {name: schema[name] for name in ("type", "description", "enum") if name in schema}
     if "enum" in schema:
@@ -73,7 +74,10 @@ class _Writer(Struct, frozen=True):
     is_input: bool
 
     def object(self, model: type[Any], where: str = "") -> Schema:
-        """Return a struct's schema with nested types inlined. `where` is the prefix of its field paths."""
+        """Return a struct's schema, with nested types inlined.
+
+        For a nested struct, `where` is the dotted path that leads to it, such as "children.".
+        """
         info = inspect.type_info(model)
         assert isinstance(info, inspect.StructType)
         properties = {}

@@ -21,7 +21,10 @@ CLAIMERS_TOOLS: Final = frozenset(("queues", "claim", "submit", "release", "resu
 
 
 def form(*, wide: bool, short: bool) -> Form:
-    """Return the name of the tool set: core or wide, in full size or compact."""
+    """Return the name of the tool set that the options select.
+
+    `wide` adds further tools to the core worker tools. `short` selects the compact versions of the tools.
+    """
     if short:
         return "short-all" if wide else "short"
     return "all" if wide else "core"
@@ -39,7 +42,7 @@ def server(form: Form, without: frozenset[str] = frozenset()) -> Server:
 async def call(
     form: Form, name: str, arguments: dict[str, Any], execute: Execute, without: frozenset[str] = frozenset()
 ) -> Result:
-    """Call a tool by name. `execute` runs its operation and raises `TesseraError` on failure."""
+    """Call a tool by name. `execute` runs the tool's operation and raises `TesseraError` on failure."""
     tool = None if name in without else _tools(form).get(name)
     if tool is None:
         raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
@@ -49,15 +52,15 @@ async def call(
 def tool_list(form: Form) -> str:
     """Generate the tool list as JSON, one tool per line.
 
-    `make docs` saves it to a file, because generating it imports every model and operation, which would slow
-    down startup.
+    Generating the list imports every model and operation, which would slow down the server's startup. `make
+    docs` therefore saves the list to a file, and the server reads that file.
     """
     tools = (msgspec.json.encode(tool.listed()).decode() for tool in _tools(form).values())
     return "[" + ",\n".join(tools) + "]\n"
 
 
 def list_file(form: Form) -> Path:
-    """Return the path of a tool set's generated list."""
+    """Return the path of the generated JSON file that lists the tools in a tool set."""
     return Path(__file__).with_name(f"{form}.json")
 
 

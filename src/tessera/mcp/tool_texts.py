@@ -1,6 +1,6 @@
 """The text that models read: server instructions, tool and argument descriptions, and advice on errors.
 
-It assumes no knowledge of Tessera, and is short because every session pays for it in tokens.
+The text assumes no knowledge of Tessera. It is kept short because it costs tokens in every session.
 """
 
 from __future__ import annotations

@@ -36,8 +36,9 @@ class AgentRun(Struct):
 
     @property
     def reached_no_model(self) -> bool:
-        """True if the run failed before any model responded, for example for lack of login, credit or
-        network.
+        """True if the run failed before any model responded.
+
+        Typical causes are a missing login, exhausted credit or a network failure.
         """
         tokens = [self.usage.get(name) for name in ("input_tokens", "output_tokens")]
         return self.error is not None and tokens == [0, 0]
@@ -66,7 +67,7 @@ def parse_run(lines: Iterable[bytes]) -> AgentRun | None:
 
 
 def record_job(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None:
-    """Record a finished run as a model job of the lease, with its usage and cost.
+    """Record a finished agent run, with its usage and cost, as a model job (an LLM call) under the lease.
 
     Store errors propagate, such as `StaleLease` if the lease has ended.
     """
@@ -75,7 +76,11 @@ def record_job(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None
 
 
 def register(store: Tessera, lease: Lease, run: AgentRun) -> str:
-    """Register a run as a model job of the lease and return the job id, which starts with the session id."""
+    """Register an agent run as a model job (an LLM call) under the lease, and return the job id.
+
+    The job id is the agent's session id. If that id is already taken, as for a resumed session, a suffix is
+    added.
+    """
     job_id = run.session
     try:
         store.register_job(lease.task_id, lease.fencing_token, job_id, run.model)
@@ -128,5 +133,5 @@ def _apply_codex_event(run: AgentRun, event: dict[str, Any]) -> None:
 
 
 def _storable(text: str) -> str:
-    """Replace lone surrogates, which JSON can encode but the store rejects, with question marks."""
+    """Replace lone Unicode surrogates with question marks. JSON allows them, but the store rejects them."""
     return text.encode(errors="replace").decode()

@@ -53,8 +53,8 @@ class Attempt:
     def give_up(self, at_once: bool) -> None:
         """Stop waiting for the handler, and allow the store only a short time to release the lease.
 
-        If the handler has already returned, submitting its result is retried until the lease expires, unless
-        `at_once` is set.
+        If the handler has already returned a result, the submit is still retried until the lease expires.
+        With `at_once`, the submit gets the same short time limit as a release.
         """
         self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
         self._context.tell_stopping()
@@ -114,8 +114,9 @@ class Attempt:
             await asyncio.wait({self._ended})  # let the cancelled handler clean up
 
     async def _send_heartbeats(self) -> None:
-        """Send heartbeats until the lease ends, then interrupt the handler unless it ended the lease
-        itself.
+        """Send heartbeats until the lease ends.
+
+        Then interrupt the handler, unless the handler ended the lease itself.
         """
         pause = min(self._held.interval_seconds, max(0.0, self._held.seconds_left / 2))
         while True:
@@ -203,7 +204,10 @@ class Attempt:
 
     @staticmethod
     def _hash(receipt: Receipt, output: Any) -> str:
-        """Return the hash that the receipt would have if it were for this output."""
+        """Compute the receipt hash for a successful submit of `output`, with `receipt`'s task id and token.
+
+        If the hash differs from `receipt.sha256`, the receipt belongs to a different result.
+        """
         text = canonical(strict_json(output), "output", OUTPUT_BYTES_MAX)
         return receipt_hash(receipt.task_id, receipt.fencing_token, True, text, None)
 

@@ -14,8 +14,9 @@ PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again,
 class CircuitBreaker:
     """A counter of failures that are probably caused by the worker's setup, such as a missing program.
 
-    Until the command has succeeded once, such a failure says nothing about the task, so the task is released
-    without counting a failure. After a success, the failure counts against the task.
+    Until the command has succeeded once, a setup failure is not blamed on the task: the task is released
+    without counting a failure. After the first success, setup failures do count against their tasks. After
+    too many similar failures, the breaker opens and the worker must stop.
     """
 
     def __init__(self) -> None:
@@ -30,7 +31,7 @@ class CircuitBreaker:
 
     @property
     def is_open(self) -> bool:
-        """True if the worker must stop."""
+        """True if so many similar setup failures have occurred that the worker must stop."""
         return self._failures >= (FAILURES_LATER if self._has_succeeded else FAILURES_AT_FIRST)
 
     def succeeded(self) -> None:
@@ -39,7 +40,10 @@ class CircuitBreaker:
         self._failures = 0
 
     def failed(self, error: str | None) -> None:
-        """Record a failure. `error` describes the suspected setup problem, or is None if there is none."""
+        """Record a failure.
+
+        `error` describes the suspected setup problem, or is None if no problem is suspected.
+        """
         if error is None:
             if self._has_succeeded:
                 self._failures = 0

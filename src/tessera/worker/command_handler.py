@@ -50,7 +50,8 @@ class CommandHandler:
     ) -> None:
         """Create the handler.
 
-        With `text`, stdout is a string instead of JSON. Without a `breaker`, every failure counts against the
+        With `text`, the command's stdout is returned as a string instead of being parsed as JSON. `breaker`
+        tracks failures caused by the worker's setup; without a breaker, every failure counts against the
         task. `warn` receives messages for the user.
         """
         self._command = command
@@ -60,7 +61,10 @@ class CommandHandler:
         self._warn = warn
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
-        """Run the command with the brief on stdin and return its output. Raise `Failed` if it fails."""
+        """Run the command with the task's brief (input) on stdin, and return the command's output.
+
+        Raise `Failed` if the command fails.
+        """
         return await self.run(lease, context, msgspec.json.encode(lease.brief) + b"\n")
 
     async def run(self, lease: Lease, context: Context, stdin: bytes, cwd: str | None = None) -> Any:
@@ -94,8 +98,9 @@ class CommandHandler:
     async def _is_spared(
         self, breaker: CircuitBreaker, lease: Lease, context: Context, verdict: Verdict
     ) -> bool:
-        """Return True if a failure should not count against the task. Raise `Unfit` if the worker must
-        stop.
+        """Return True if the command's failure is blamed on the worker's setup instead of on the task.
+
+        Raise `Unfit` if there have been so many setup failures that the worker must stop.
         """
         if verdict.setup is not None and not await asyncio.to_thread(_is_live, context.store, context.lease):
             return False  # the command ended the lease itself, so its stdout is not an output
@@ -134,10 +139,11 @@ class CommandHandler:
 
     @staticmethod
     async def _wait_for_exit(program: Program, context: Context) -> bool:
-        """Wait for the command and return True if it exited without being told to.
+        """Wait for the command to exit. Return True if it exited on its own, or False if it was terminated.
 
-        If the worker stops or the lease is lost (which arrives as a cancellation), send SIGTERM and wait for
-        the grace period. A cancellation during shutdown skips the grace period.
+        If the worker stops or the lease is lost, send SIGTERM and give the command a grace period to exit. A
+        lost lease is signalled by cancelling this coroutine. If the coroutine is cancelled while the worker
+        is shutting down, there is no grace period.
         """
         loop, exited = asyncio.get_running_loop(), asyncio.Event()
 
@@ -165,8 +171,8 @@ class CommandHandler:
 def run_worker(worker: Worker, *, once: bool, drain: bool) -> None:
     """Run a worker as the main job of this process.
 
-    Removes temporary directories left by killed workers, makes SIGUSR1 finish the running tasks and exit, and
-    converts `Unfit` to a `TesseraError`.
+    First remove the temporary directories that killed workers left behind. On SIGUSR1, the worker finishes
+    its running tasks and exits. If a handler raises `Unfit`, raise a `TesseraError` instead.
     """
     sweep(SCRATCH_PREFIX)
     with ExitStack() as stack:
@@ -181,7 +187,10 @@ def run_worker(worker: Worker, *, once: bool, drain: bool) -> None:
 
 
 def store_environment(url: str, key_file: str | None) -> dict[str, str]:
-    """Return the variables that give a command the worker's store and API key, from any working directory."""
+    """Return the environment variables that let a command use the worker's store and API key.
+
+    Paths are made absolute, so that they are valid in any working directory.
+    """
     env = {"TESSERA_STORE": url if "://" in url else str(Path(url).absolute())}
     return env if key_file is None else {**env, "TESSERA_KEY_FILE": str(Path(key_file).absolute())}
 
@@ -196,7 +205,10 @@ def _is_live(store: Tessera, lease: Lease) -> bool:
 
 
 def how_holder_ended(store: Tessera, lease: Lease) -> str:
-    """Infer from the task how its holder ended the lease: parked, split or otherwise handed back."""
+    """Infer from the task's current state how the lease holder ended the lease.
+
+    Return "parked", "split", or "handed back" for any other case.
+    """
     with suppress(TesseraError):
         task = store.task(lease.task_id)
         if task.attempts == lease.attempts and task.parks > lease.parks:
@@ -207,13 +219,19 @@ def how_holder_ended(store: Tessera, lease: Lease) -> str:
 
 
 async def _terminate(program: Program, ended: asyncio.Future[Any]) -> None:
-    """Send SIGTERM and wait for the grace period. `Program` kills any process that remains."""
+    """Send SIGTERM, and wait up to `GRACE_SECONDS` for the command to exit.
+
+    Any process that remains is killed later, when the `Program` context exits.
+    """
     program.signal(signal.SIGTERM)
     await asyncio.wait({ended}, timeout=GRACE_SECONDS)
 
 
 def cannot_run(program: str, error: OSError) -> TesseraError:
-    """Return the error for a command that failed to start, naming the program if it is the cause."""
+    """Return the error for a command that failed to start.
+
+    If `error` is about the program's own file, the message names the program and may add a hint.
+    """
     if error.filename != program:
         return TesseraError(f"cannot run the command: {error}")
     hint = HINTS.get(error.errno or 0, "")

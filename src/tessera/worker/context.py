@@ -55,21 +55,23 @@ class Context:
     def lease(self) -> models.Lease:
         """The current lease.
 
-        The worker renews the lease of a task that is still making progress when the queue's `lease_seconds`
-        run out. The `fencing_token` here then differs from the one originally passed to the handler.
+        A lease lasts at most the queue's `lease_seconds`, but the worker renews the lease if the task is
+        still making progress. After a renewal, this lease has a different `fencing_token` from the lease that
+        was passed to the handler.
         """
         return self._held.lease
 
     @cached_property
     def handover(self) -> models.Handover:
-        """The task's instructions, notes, questions, and the previous attempt's progress and `checkpoint`.
+        """The information left for this attempt: instructions, notes, questions, progress and `checkpoint`.
 
-        Fetched from the store on first access and then cached.
+        The progress and checkpoint come from the previous attempt. The handover is fetched from the store on
+        first access and then cached.
         """
         return self._store.handover(self.lease.task_id)
 
     def note(self, text: str) -> None:
-        """Add a note to the task for later attempts and for anyone who follows it.
+        """Add a note to the task for later attempts and for anyone who monitors the task.
 
         Args:
             text: The note, up to 8 KiB.
@@ -157,8 +159,9 @@ class Context:
 
     @property
     def stopping(self) -> bool:
-        """True if the worker is shutting down. A result returned within the grace period is still
-        submitted.
+        """True if the worker is shutting down.
+
+        If the handler returns within the worker's grace period, its result is still submitted.
         """
         return self._stopping
 
@@ -166,7 +169,8 @@ class Context:
     def seconds_left(self) -> float:
         """The number of seconds until the lease expires if no further heartbeat succeeds.
 
-        The estimate is conservative: it counts from when the last successful request was sent.
+        The estimate errs on the low side, because it assumes that the store handled the last successful
+        request at the moment the request was sent.
         """
         return max(0.0, self._held.seconds_left)
 
@@ -201,7 +205,11 @@ class Context:
         await self._interrupted_on_loop.wait()
 
     def _with_token(self, action: Callable[[int], T]) -> T:
-        """Call `action` with the fencing token, retrying with the new token if a renewal is in flight."""
+        """Call `action` with the lease's fencing token.
+
+        A concurrent renewal of the lease can make that token stale. In that case, get the new token and call
+        `action` again.
+        """
         token = self.lease.fencing_token
         try:
             return action(token)
@@ -221,7 +229,10 @@ class Context:
         self._held.when_renewed = tell
 
     def shows_life(self, look: Callable[[], bool]) -> None:
-        """Set an additional liveness check that decides whether a long task's lease is renewed.
+        """Set a callback that tells the worker whether the work is still active.
+
+        The worker renews a long task's lease only while the work is active. Progress reports also count as
+        activity.
 
         Args:
             look: Returns True if the work has shown activity since the previous call.

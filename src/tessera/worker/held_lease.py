@@ -1,4 +1,4 @@
-"""The holder's side of a lease: heartbeats, renewal, and ending the lease with retries."""
+"""Manage a lease that a worker holds: send heartbeats, renew the lease, and end it with retries."""
 
 from __future__ import annotations
 
@@ -44,8 +44,9 @@ class LeaseStatus(Enum):
 class HeldLease:
     """A lease held by this worker.
 
-    The store decides whether the lease is live. The local clock is consulted only while the store is
-    unavailable; giving up too early then costs no more than a retry of the task.
+    The store decides whether the lease is still valid. Only while the store is unavailable does the worker
+    estimate the expiry with its local clock. If that estimate is too early, the only cost is that the task is
+    retried.
     """
 
     def __init__(
@@ -58,8 +59,8 @@ class HeldLease:
     ) -> None:
         """Track a newly claimed lease.
 
-        `on_submit_delayed` is called if the store is slow to accept a result, with the total number of
-        seconds for which the request is retried.
+        `on_submit_delayed` is called if the store is slow to accept a result. Its argument is the total
+        number of seconds for which the submit will be retried.
         """
         self.lease = lease
         self._on_submit_delayed = on_submit_delayed
@@ -83,12 +84,15 @@ class HeldLease:
 
     @property
     def seconds_left(self) -> float:
-        """The guaranteed remaining lease time without another heartbeat; negative if it may have expired."""
+        """The seconds for which the lease is certain to last without another heartbeat.
+
+        A negative value means that the lease may have expired.
+        """
         return (self._deadline_us - self._runtime.elapsed_us()) / SECOND_US
 
     @property
     def interval_seconds(self) -> float:
-        """The heartbeat interval: half the interval that the queue expects."""
+        """The seconds between this worker's heartbeats: half of the queue's `heartbeat_seconds`."""
         return max(HEARTBEAT_SECONDS_MIN, self.lease.heartbeat_seconds / 2)
 
     def report_progress(self, progress: dict[str, Any]) -> None:
@@ -98,15 +102,25 @@ class HeldLease:
         self._has_progress.set()
 
     def checkpoint_saved(self) -> None:
-        """Record that the handler saved a checkpoint, which counts as progress for renewal."""
+        """Record that the handler saved a checkpoint.
+
+        A checkpoint counts as progress, and the worker renews a lease only if the work is progressing.
+        """
         self._made_progress = True
 
     def may_have_changed(self, fencing_token: int) -> bool:
-        """Return True if the token may be stale only because this worker requested a renewal."""
+        """Return True if this worker's own renewal of the lease may have replaced `fencing_token`.
+
+        If so, a `StaleLease` error for that token does not prove that the lease is lost.
+        """
         return fencing_token in (self._renewing_token, self.lease.fencing_token - 1)
 
     async def sleep_until_due(self, seconds: float) -> None:
-        """Sleep until the next heartbeat is due. New progress ends the sleep, at most once per second."""
+        """Sleep for `seconds`, until the next heartbeat is due.
+
+        Wake early if the handler reports progress, but not within a second of the last heartbeat that carried
+        progress.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._has_progress.wait()
@@ -114,10 +128,11 @@ class HeldLease:
                 await asyncio.sleep(max(0.0, PROGRESS_SECONDS - since))
 
     async def heartbeat(self) -> tuple[LeaseStatus, float]:
-        """Send a heartbeat and return the lease's status and the seconds until the next heartbeat.
+        """Send a heartbeat. Return the lease's status and the seconds until the next heartbeat is due.
 
-        A slow response is awaited until the lease has certainly expired. If the lease is near its hard
-        deadline and the work is still active, the heartbeat also renews it.
+        If the store is slow, wait for its response until the lease has certainly expired. The heartbeat also
+        renews the lease if the work is still active and the hard deadline is near. (The hard deadline is the
+        time past which heartbeats alone cannot extend a lease.)
         """
         progress, self._unsent_progress = self._unsent_progress, {}
         self._has_progress.clear()
@@ -151,7 +166,10 @@ class HeldLease:
         return LeaseStatus.LIVE, min(interval, self.seconds_left / 2) if renew else interval
 
     def _update(self, lease: models.Lease) -> None:
-        """Update the deadline from a heartbeat response, and the token if the lease was renewed."""
+        """Update the deadline from a heartbeat response.
+
+        If the lease was renewed, also store its new token.
+        """
         self._deadline_us = deadline_us(self._clock, lease)
         if lease.fencing_token != self.lease.fencing_token:
             self._made_progress = False
@@ -164,10 +182,10 @@ class HeldLease:
             self.when_renewed(self.lease)
 
     async def _needs_renewal(self) -> bool:
-        """Return True if the lease is near its hard deadline and the work is still active.
+        """Return True if the lease is about to reach its maximum duration and the work is still active.
 
-        Work that reported nothing under the current lease may be hung, so its lease is left to expire and the
-        task is retried.
+        If the work has shown no activity during the current lease, it may be hung. The lease is then left to
+        expire, so that the task is retried.
         """
         hard_left_us = self._clock.local_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()
         if hard_left_us > self.lease.heartbeat_seconds * SECOND_US:
@@ -198,8 +216,8 @@ class HeldLease:
     async def retry_at(self, receipt: models.Receipt) -> str | None:
         """Return the time (RFC 3339, UTC) at which a failed task will be retried.
 
-        Return None if there is no backoff or no retry. The value is informational, so a slow or failed query
-        also returns None.
+        Return None if the task will be retried immediately or not at all. The time is only for display, so
+        also return None if the query for it is slow or fails.
         """
         if receipt.state != "ready":
             return None
@@ -237,10 +255,14 @@ class HeldLease:
         )
 
     async def was_handed_back(self) -> bool:
-        """Return True if the holder itself ended the lease with a submit, split, park or release.
+        """Return True if the lease holder itself ended the lease, with a submit, split, park or release.
 
-        An expiry counts a failure and a cancellation shows in the task's state, which tells them apart from a
-        split, park or release. If the lease is still live, the holder's last request was rejected.
+        A submit is recognized by a stored result with this lease's fencing token. A split, park or release is
+        recognized by ruling out the alternatives:
+
+        - If the lease had expired, the task's failure count would have increased.
+        - If the task had been cancelled, its state would say so.
+        - If the store had rejected the holder's last request, the lease would still be active.
         """
         lease = self.lease
         try:
@@ -256,7 +278,8 @@ class HeldLease:
     def limit_wait(self, seconds: float, *, results: bool) -> None:
         """Limit the time allowed for releasing the lease, because the worker is shutting down.
 
-        With `results`, the limit also applies to submitting a result, which is lost if the time runs out.
+        With `results`, the limit also applies to submitting a result. The result is lost if the time runs
+        out.
         """
         self._release_seconds = seconds
         if results:
@@ -266,10 +289,10 @@ class HeldLease:
             self._retry_timeout.reschedule(min(until, self._retry_timeout.when() or until))
 
     async def _end_lease(self, action: Callable[[int], Awaitable[T]], *, is_result: bool = True) -> T:
-        """Run a request that ends the lease, retrying while the store is unavailable and the lease may be
-        live.
+        """Run a request that ends the lease.
 
-        Retrying is safe because the fencing token lets only one such request take effect.
+        While the store is unavailable, retry for as long as the lease may still be valid. Retrying is safe:
+        the first request to take effect invalidates the fencing token, so a repeat changes nothing.
         """
         self._is_submitting = is_result
         limit = self._result_seconds if is_result else self._release_seconds
@@ -301,10 +324,11 @@ class HeldLease:
             await asyncio.sleep(pause * self._runtime.uniform(0.5, 1.0))
 
     async def _with_token(self, action: Callable[[int], Awaitable[T]]) -> T:
-        """Call `action` with the fencing token.
+        """Call `action` with the lease's fencing token.
 
-        If the response to a renewal was lost, the store may already have issued a new token. Repeating the
-        renewal returns that token.
+        If the response to a renewal was lost, the store has issued a new token that this worker does not
+        know, and `action` raises `StaleLease`. In that case, repeat the renewal to get the new token, and
+        call `action` again.
         """
         token = self.lease.fencing_token
         try:

@@ -1,8 +1,10 @@
 """Estimate a lease's deadline on the local clock, for use while the store is unavailable.
 
-The store's clock and the local clock need not agree; they only have to run at the same rate. A response
-carries the store's time at some instant between sending and receiving. Assuming that it was the instant of
-sending gives a deadline that is never later than the true one.
+The store's clock and the local clock need not agree; they only have to run at the same rate.
+
+Responses carry a timestamp from the store's clock. The store took that timestamp after the request was sent
+and before the response arrived. This module assumes the earliest possibility, the moment of sending, so the
+estimated deadline is never later than the true deadline.
 """
 
 from __future__ import annotations
@@ -32,13 +34,17 @@ class StoreClock:
 
     @property
     def uncertainty_seconds(self) -> float:
-        """The uncertainty of the offset: how much later than `local_us` the true local time may be."""
+        """The most by which a local time estimated by `local_us` may be too early, in seconds."""
         if self._offset_max_us is None or self._offset_min_us is None:
             return 0.0
         return max(0, self._offset_max_us - self._offset_min_us) / SECOND_US
 
     def observe(self, sent_us: int, stamp: str, received_us: int | None = None) -> None:
-        """Refine the offset from a store timestamp and the local times of its request and response."""
+        """Refine the estimated clock offset with a timestamp from one of the store's responses.
+
+        `sent_us` is the local time at which the request was sent. `received_us` is the local time at which
+        the response arrived.
+        """
         bound = sent_us - instant_us(stamp)
         self._offset_min_us = bound if self._offset_min_us is None else max(self._offset_min_us, bound)
         if received_us is not None:
@@ -46,7 +52,10 @@ class StoreClock:
             self._offset_max_us = other if self._offset_max_us is None else min(self._offset_max_us, other)
 
     def local_us(self, stamp: str) -> int:
-        """Convert a store timestamp to the earliest local time at which the store's clock can reach it."""
+        """Convert a store timestamp to local time.
+
+        The offset between the two clocks is only an estimate, so return the earliest possible local time.
+        """
         assert self._offset_min_us is not None, "no response has provided the store's time"
         return instant_us(stamp) + self._offset_min_us
 

@@ -15,7 +15,7 @@ from tessera.queue.models import Lease
 
 @contextmanager
 def attempt_span(lease: Lease) -> Iterator[Span]:
-    """Open a span that covers one attempt, in the trace in which the task was enqueued."""
+    """Open a span that covers one attempt at a task. The span joins the trace that enqueued the task."""
     carrier = {} if lease.traceparent is None else {"traceparent": lease.traceparent}
     context = TraceContextTextMapPropagator().extract(carrier)
     tracer = trace.get_tracer("tessera", VERSION)

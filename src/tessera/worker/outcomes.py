@@ -54,7 +54,8 @@ class Release(Struct, frozen=True):
         delay_seconds: How long to wait before the task can be claimed again.
         pause_seconds: Also keep tasks that use the same resources from starting for this long, for example
             after a provider's rate limit error.
-        resource: Pause only this resource. Defaults to the task's resources, or to its kind if it has none.
+        resource: Pause only this resource. By default, all of the task's resources are paused. If the
+            task uses no resources, tasks of the same kind are paused instead.
     """
 
     delay_seconds: float = 0
@@ -65,22 +66,21 @@ class Release(Struct, frozen=True):
 class Stopped(Exception):
     """Raised by `Context.check` and `Context.wait` when the worker is shutting down.
 
-    If a handler lets it propagate, the task is released without counting a failure.
+    If a handler lets this exception propagate, the task is released without counting a failure.
     """
 
 
 class Failed(Exception):
     """Raise this from a handler to fail the attempt with exactly this error message.
 
-    Any other exception also fails the attempt, but its message is prefixed with the class name. The task is
-    retried with backoff until it reaches the queue's `max_attempts`.
+    Any other exception also fails the attempt, but the error message then starts with the exception's class
+    name. The task is retried with backoff until it reaches the queue's `max_attempts`.
     """
 
 
 class Unfit(Exception):
-    """Raise this from a handler if this worker cannot process any task, for example because a tool is
-    missing.
+    """Raise this from a handler if this worker is unable to process tasks at all.
 
-    The task is released without counting a failure. The worker then stops, and `Worker.run` raises the
-    exception.
+    A typical cause is a missing tool. The current task is released without counting a failure. The worker
+    then stops, and `Worker.run` raises the exception.
     """

@@ -48,8 +48,11 @@ def judge(
 ) -> Verdict:
     """Derive a task result from a command's exit code and output.
 
-    Exit code 0 is a success if stdout is a single JSON document or empty (null). With `text`, the output is
-    stdout as a string, or the final message if stdout is an agent's report. Anything else is a failure.
+    A nonzero exit code is a failure. With exit code 0, stdout must be a single JSON document, which becomes
+    the task's output. Empty stdout means null, and any other stdout is a failure.
+
+    With `text`, the output is stdout as a string instead. If stdout is an agent's report (`run`), the text
+    output is the agent's final message.
     """
     if code != 0:
         return Verdict(
@@ -73,7 +76,11 @@ def judge(
 
 
 def _setup_problem(code: int, run: AgentRun | None) -> str | None:
-    """Return the setup problem suggested by the exit code or by an agent that reached no model."""
+    """Describe the problem with the worker's setup that probably made the command fail, or return None.
+
+    A setup problem is suspected if an agent could not reach any model, or if the exit code means that a
+    program could not be run.
+    """
     if run is not None and run.reached_no_model:
         return f"the agent could not reach a model ({shortened(run.error or '', 200)})"
     return CANNOT_RUN.get(code)
@@ -90,7 +97,11 @@ def _as_text(stdout: bytes) -> Verdict:
 
 
 def _error_message(code: int, stdout: bytes, stderr: bytes, run: AgentRun | None) -> str:
-    """Return a failed command's error message. Falls back to stdout, where Claude Code prints errors."""
+    """Return the error message for a failed command.
+
+    Use the error in the agent's report if there is one, and otherwise stderr. If stderr is empty, use stdout,
+    because Claude Code prints its errors there.
+    """
     if run is not None and run.error:
         return run.error
     for printed in (stderr, stdout):
@@ -104,11 +115,11 @@ def _error_message(code: int, stdout: bytes, stderr: bytes, run: AgentRun | None
 class Program:
     """A command that runs in its own session and process group.
 
-    Its standard streams are files in a private directory. With pipes, a leftover child process could keep one
-    open and block the reader forever.
+    The command's stdin, stdout and stderr are files in a private directory. They are not pipes, because a
+    leftover child process could keep a pipe open and block the reader forever.
 
-    Leaving the `with` block kills the process group and removes the files. The group is also killed when this
-    process exits, even on SIGKILL.
+    Leaving the `with` block kills the process group and removes the files. The process group is also killed
+    when the worker's process exits, even on SIGKILL.
     """
 
     def __init__(
@@ -185,12 +196,15 @@ class Program:
         threading.Thread(target=watch, name="tessera-work-watch", daemon=True).start()
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal to all remaining processes in the group."""
+        """Send a signal to all remaining processes in the command's process group."""
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self._process.pid, number)
 
     def reap(self) -> int:
-        """Kill the rest of the group and return the exit code, or the negated signal number."""
+        """Kill any processes left in the command's process group, and return the command's exit code.
+
+        If a signal ended the command, the exit code is the negated signal number.
+        """
         if self._process.returncode is None:
             self.signal(signal.SIGKILL)
             self._leash.stop_watching()
@@ -206,12 +220,12 @@ class Program:
         return judge(code, stdout, _tail(self._stderr), text=text, run=run)
 
     def _create(self, name: str) -> Any:
-        """Create a file in the private directory that only the current user can access."""
+        """Create a file in the private directory. Only the current user can access the file."""
         return open(self._directory / name, "x+b", opener=lambda path, flags: os.open(path, flags, 0o600))
 
 
 def _tail(file: Any) -> bytes:
-    """Read the tail of a file, as much as is searched for the cause of an error."""
+    """Read the last `ANALYZED_BYTES_MAX` bytes of a file. Only that much is searched for an error's cause."""
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - ANALYZED_BYTES_MAX))
     return bytes(file.read())

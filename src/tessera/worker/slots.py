@@ -1,4 +1,4 @@
-"""The worker's main loop: concurrent slots that each claim and process one task at a time.
+"""The worker's main loop. It runs several slots: concurrent coroutines that each process one task at a time.
 
 Why: docs/decisions/clients-and-workers.md#the-worker-is-an-event-loop
 """
@@ -51,7 +51,11 @@ class Settings(Struct, frozen=True):
 
 
 class WorkerRun:
-    """One run of a worker on one event loop. An error in any slot stops the run and is re-raised."""
+    """One run of a worker on one event loop.
+
+    The run consists of slots: concurrent coroutines that each process one task at a time. An error in any
+    slot stops the run and is re-raised.
+    """
 
     def __init__(
         self,
@@ -79,7 +83,10 @@ class WorkerRun:
         self._last: Report | None = None
 
     async def work(self, slots: int) -> Report | None:
-        """Run the slots until all have exited, and return the report of the last attempt."""
+        """Run `slots` concurrent loops that claim and process tasks, until all have exited.
+
+        Return the report of the last attempt.
+        """
         single = self._settings.once or self._settings.claim_once
         running = [asyncio.ensure_future(self._slot()) for _ in range(1 if single else slots)]
         try:
@@ -100,8 +107,9 @@ class WorkerRun:
         self._stopping.set()
 
     def stop(self, at_once: bool = False) -> None:
-        """Stop claiming and ask handlers to stop. Release their tasks after the grace period, or
-        `at_once`.
+        """Stop claiming tasks, and ask the running handlers to stop.
+
+        Unfinished tasks are released after the grace period, or immediately if `at_once` is set.
         """
         self._stopping.set()
         for attempt in self._attempts:
@@ -134,7 +142,11 @@ class WorkerRun:
                 return
 
     async def _sync_clock(self) -> None:
-        """Estimate the store's clock from a health check, which is more precise than a long-polling claim."""
+        """Estimate the offset of the store's clock from a health check.
+
+        A health check returns quickly, so its timestamp gives a more precise estimate than the timestamp of a
+        long-polling claim.
+        """
         sent_us = self._runtime.elapsed_us()
         with suppress(*TRANSIENT_ERRORS):
             health = await self._unless_stopped(self._async_store.health())
@@ -142,9 +154,12 @@ class WorkerRun:
                 self._clock.observe(sent_us, health.time, self._runtime.elapsed_us())
 
     async def _next(self, key: str) -> Lease | float | None:
-        """Return the next lease, the seconds to wait before claiming again, or None if the slot should exit.
+        """Try to claim a task.
 
-        The idempotency key makes retries safe: a claim whose response was lost returns the same lease.
+        Return the lease, or the seconds to wait before trying again, or None if this claim loop should exit.
+
+        `key` is the claim's idempotency key. If a response is lost, retrying with the same key returns the
+        same lease.
         """
         queues = self._settings.queues
         try:
@@ -192,8 +207,9 @@ class WorkerRun:
     async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
         """Await a request, or cancel it and return None if the worker stops first.
 
-        After a stop, the request gets another `last_seconds` to finish. This lets a non-waiting claim
-        complete, because any lease that it obtained has to be released.
+        After the worker stops, the request gets another `last_seconds` to finish. This is meant for claims
+        that do not long-poll: such a claim may already have obtained a lease, and the worker needs the
+        response in order to release that lease.
         """
         request = asyncio.ensure_future(awaitable)
         stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())
@@ -210,10 +226,10 @@ class WorkerRun:
             request.cancel()
 
     async def _release_orphan(self, key: str) -> None:
-        """Release the lease that a cancelled claim may have obtained.
+        """Release the lease that a cancelled claim request may have obtained.
 
-        Repeating the claim's idempotency key returns that lease, and the empty list of kinds prevents a new
-        claim.
+        To find the lease, repeat the claim with the same idempotency key. The repeated claim has an empty
+        list of task kinds, so it cannot lease a new task.
         """
         with suppress(TesseraError, TimeoutError):
             async with asyncio.timeout(ORPHAN_SECONDS):

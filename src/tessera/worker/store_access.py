@@ -1,6 +1,7 @@
-"""Async access to the worker's store: a service through the async client, a local store through threads.
+"""Async access to the worker's store.
 
-Both offer the same operations. They differ only in whether a claim can long-poll.
+A service is accessed through the async client, and a local store through a thread pool. The operations are
+the same in both cases, except that claims can long-poll only on a service.
 """
 
 from __future__ import annotations
@@ -39,9 +40,9 @@ class ThreadedTransport:
 
 
 def async_view(store: Tessera) -> tuple[AsyncTessera, bool]:
-    """Return an async view of the store, and whether claims on it can long-poll.
+    """Return an async view of the store, and a flag that is True if claims through the view can long-poll.
 
-    The caller must close the view. Doing so leaves the original store open.
+    The caller must close the view. Closing the view leaves the original store open.
     """
     door = store.door
     if isinstance(door, HttpTransport):

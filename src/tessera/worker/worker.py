@@ -31,8 +31,9 @@ AnyHandler = TypeVar("AnyHandler", bound=Callable[..., Any])
 class Worker:
     """A worker that claims tasks from one or more queues and runs a handler for each.
 
-    A handler is called with the `Lease` and a `Context`. An `async` handler runs on the worker's event loop
-    and any other in its own thread. The worker sends heartbeats while the handler runs, and then acts on the
+    A handler is called with the `Lease` and a `Context`. An `async` handler runs on the worker's event loop.
+    A synchronous handler runs in its own thread. The worker sends heartbeats while the handler runs, and then
+    acts on the
     outcome:
 
     - A return value is submitted as the task's output, with the idempotency key `TASK:TOKEN`.
@@ -71,11 +72,12 @@ class Worker:
         Args:
             queues: The queue or queues to claim from.
             store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,
-                then to `./tessera.db`. A store that is passed in open is left open.
+                then to `./tessera.db`. If you pass an open store, the worker does not close it.
             name: The worker's name in leases and events. Defaults to `HOST:PID`.
             parallel: The maximum number of handlers that run concurrently.
             effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key allows.
-            wait_seconds: How long a claim on a service long-polls for a task, from 0 to 30.
+            wait_seconds: How long each claim waits for a task (long polling), from 0 to 30. Applies only when
+                the store is a service.
             poll_seconds: The longest pause between claims when not long-polling, as on a local store.
             grace_seconds: How long handlers may keep running after the worker is asked to stop.
             listener: Receives a report for each attempt. By default, reports are logged to `tessera.worker`.
@@ -113,7 +115,8 @@ class Worker:
         The worker claims only kinds that have a handler.
 
         Args:
-            *kinds: The task kinds. With none, the handler receives every kind that has no other handler.
+            *kinds: The task kinds. If no kinds are given, the handler receives tasks of every kind that has
+                no other handler.
 
         Returns:
             A decorator that registers a function `(lease, context)` and returns it unchanged.
@@ -137,21 +140,22 @@ class Worker:
         return register
 
     def ask_before_claims(self, seconds_to_wait: MayClaim) -> None:
-        """Set a callback that is awaited before each claim and can delay or restrict it.
+        """Set a callback that is awaited before each claim and can delay or restrict the claim.
 
         Args:
             seconds_to_wait: An async function without arguments. If it returns 0, the claim proceeds. If it
-                returns a positive number, the worker waits that many seconds and calls it again. If it
-                returns a list of the worker's queues, the claim is limited to them.
+                returns a positive number, the worker waits that many seconds and calls the function again. If
+                it returns a list of some of the worker's queues, the worker claims only from those queues.
         """
         self._may_claim = seconds_to_wait
 
     def run(self, *, once: bool = False, drain: bool = False) -> None:
-        """Process tasks until `stop` is called or, in the main thread, until SIGTERM or Ctrl-C.
+        """Process tasks until `stop` is called.
 
-        On shutdown the worker stops claiming and notifies its handlers. Tasks that are still running after
-        `grace_seconds` are released without counting a failure. A second signal releases them immediately,
-        and a third terminates the process.
+        When run in the main thread, the worker also stops on SIGTERM or Ctrl-C. On shutdown the worker stops
+        claiming and notifies its handlers. Tasks that are still running after `grace_seconds` are released
+        without counting a failure. A second signal releases them immediately, and a third terminates the
+        process.
 
         Args:
             once: Wait for one task, process it and return.
@@ -186,7 +190,8 @@ class Worker:
     async def serve(self, *, once: bool = False, drain: bool = False) -> None:
         """Process tasks on the caller's event loop until `stop` is called.
 
-        Unlike `run`, this installs no signal handlers. Cancelling it releases all held tasks immediately.
+        Unlike `run`, this installs no signal handlers. Cancelling the coroutine immediately releases all of
+        the worker's tasks.
 
         Args:
             once: Wait for one task, process it and return.
@@ -201,7 +206,9 @@ class Worker:
         await self._serve(once=once, drain=drain)
 
     def stop(self, *, at_once: bool = False) -> None:
-        """Shut down a running worker, as SIGTERM does. Returns immediately and is safe from any thread.
+        """Shut down a running worker, as SIGTERM does.
+
+        This method returns immediately and is safe to call from any thread.
 
         Args:
             at_once: Skip the grace period and release running tasks immediately, as a second signal does.
@@ -213,7 +220,8 @@ class Worker:
     def finish(self) -> bool:
         """Stop claiming tasks, and exit once the running handlers have finished.
 
-        Unlike `stop`, this sets no time limit. It returns immediately and is safe from any thread.
+        Unlike `stop`, this method gives the handlers unlimited time. It returns immediately and is safe to
+        call from any thread.
 
         Returns:
             True if the worker was running, otherwise False.
