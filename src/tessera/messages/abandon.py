@@ -1,4 +1,7 @@
-"""Abandoning an interrupted send that cannot be completed, to unblock the sender's later messages."""
+"""The `abandon` operation, which gives up on an interrupted send that cannot be completed.
+
+Such a send blocks the sender's later messages until it is abandoned.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,10 @@ from tessera.messages.sending import recipient_of
 
 
 class AbandonedMessage(Struct, frozen=True):
-    """An interrupted message that was or would be abandoned.
+    """The details of an interrupted message that was abandoned, or that a dry run would abandon.
 
-    `delivered` is None if the recipient's mailboxes cannot be checked.
+    `delivered` is True if the recipient has the message, and None if the recipient's mailboxes cannot be
+    checked.
     """
 
     filename: str
@@ -31,11 +35,13 @@ class AbandonedMessage(Struct, frozen=True):
 
 
 def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> AbandonedMessage:
-    """Move the in-flight message to `sent/abandoned`, unless `dry_run` is set, and return its details.
+    """Move the sender's unfinished message to `sent/abandoned` and return the message's details.
 
-    A copy that was already delivered stays with the recipient. Raises `NotFound` if nothing is in flight, and
-    `InvalidState` if the message already has a ledger row, because the next send will complete it. May also
-    raise `LedgerDamaged` or `Unavailable`.
+    With `dry_run`, nothing is moved. A copy that was already delivered stays with the recipient.
+
+    Raises `NotFound` if no send is unfinished. Raises `InvalidState` if the message is already stored in
+    `sent/messages`, because the next send will then complete it. May also raise `LedgerDamaged` or
+    `Unavailable`.
     """
     try:
         with (
@@ -78,10 +84,10 @@ def _delivered(catalog: Catalog, record: Record) -> bool | None:
 
 
 def _move(ledger: Ledger, record: Record) -> None:
-    """Move the pending record to `abandoned`.
+    """Move a message's record from the `pending` directory to `abandoned`.
 
-    The active pointer is removed first, because a pending record without a pointer is a valid state and the
-    reverse is not.
+    `active.json`, which points to the record, is removed first. A crash in between then leaves a record
+    without a pointer, which is valid. A pointer without a record would count as damage.
     """
     pending = ledger.directory(PENDING)
     assert pending is not None

@@ -1,4 +1,7 @@
-"""The catalog directory, which serves as the address book: it finds agents and opens their directories."""
+"""Access to the catalog, the directory that holds all agents and their mail.
+
+The catalog serves as the address book: it is used to look up agents and to open their directories.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +76,10 @@ class Catalog:
         return addresses.resolve(self.book(), wanted, self.path)
 
     def contested(self) -> legacy_identities.Contested:
-        """Return the legacy identities that refer to more than one agent."""
+        """Return the legacy identities (old `<host>.<identity>` names) that several agents shared.
+
+        Each name maps to the new ids of the agents that had to give up the name.
+        """
         return legacy_identities.read(self.root)
 
     def directory(self, subject: Subject, temps: Callable[[], str] | None = None) -> Directory:
@@ -82,9 +88,10 @@ class Catalog:
             return host.sub(subject.folder, temps)
 
     def temps_of(self, subject: Subject) -> Callable[[], str]:
-        """Return a generator function for temporary file suffixes that are tagged with the agent.
+        """Return a function that generates unique suffixes for an agent's temporary files.
 
-        The tag lets an agent clean up its own leftover files.
+        Each suffix starts with a tag that identifies the agent, so that the agent can find and remove its own
+        leftover files.
         """
         owner = owner_tag(subject)
         return lambda: f"{owner}-{self.runtime.token()}"

@@ -49,7 +49,10 @@ def _by_id(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
 
 
 def _by_address(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
-    """Return the active agents at an address, or the retired ones if there are no active ones."""
+    """Return the agents that have this address.
+
+    Retired agents are returned only if no active agent matches.
+    """
     split = {(wanted[:dot], wanted[dot + 1 :]) for dot, char in enumerate(wanted) if char == "."}
     found = [subject for subject in subjects if _has_address(subject, wanted, split)]
     return [subject for subject in found if not subject.agent.retired] or found

@@ -19,8 +19,9 @@ AGENTS: Final = "agents"
 
 
 class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The contents of `agent.json`. An agent without an id is a legacy agent, known as
-    `<host>.<identity>`.
+    """An agent's declaration, as stored in `agent.json`.
+
+    An agent created before ids were introduced has no id, and is known as `<host>.<identity>`.
     """
 
     id: str | None = None
@@ -37,7 +38,7 @@ class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def known_id(self) -> str:
-        """The agent's id, or its legacy identity if it has not been migrated yet."""
+        """The agent's id, or `<host>.<identity>` if the agent has not been assigned an id yet."""
         return self.id or self.legacy_identity
 
     @property

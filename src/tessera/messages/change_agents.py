@@ -79,12 +79,12 @@ def retire(catalog: Catalog, wanted: str) -> Subject:
 def migrate_ids(catalog: Catalog) -> list[Subject]:
     """Assign an id to each agent that lacks one, and return the agents that changed.
 
-    The id is the legacy identity, `<host>.<identity>`. A retired agent that shares it with an active agent
-    gets a UUIDv7 instead. Collisions are recorded before any agent changes, so an interrupted migration
-    resumes with the same ids.
+    The id is the agent's old name, `<host>.<identity>`. If a retired agent shares that name with an active
+    agent, the retired agent gets a UUIDv7 instead. These UUIDs are saved before any agent changes, so an
+    interrupted migration resumes with the same ids.
 
-    Raises `AmbiguousAgent`, before writing anything, if it is unclear which agent keeps an identity. May also
-    raise `LedgerDamaged` or `Unavailable`.
+    Raises `AmbiguousAgent`, before writing anything, if it is unclear which agent keeps a shared name. May
+    also raise `LedgerDamaged` or `Unavailable`.
     """
     with _locked(catalog) as (root, book):
         if book.faults:
@@ -136,7 +136,7 @@ def _require_free(book: Book, host: str, address: str, ignore: Subject | None = 
 
 
 def _identity(book: Book, host: str, address: str) -> str:
-    """Choose a new agent's directory name: its address, with a numeric suffix if that name is taken."""
+    """Choose the name of a new agent's directory: `address`, plus a numeric suffix if that name is taken."""
     taken = {entry.folder for entry in book.subjects if entry.host_folder == host}
     taken |= {entry.agent.identity for entry in book.subjects if entry.agent.host == host}
     names = (address, *(f"{address}~{number}" for number in range(2, _DIRECTORIES_MAX)))

@@ -38,7 +38,7 @@ def make_path(path: str, mode: int = 0o777) -> None:
 
 
 class Directory:
-    """An open directory. `temps` returns a unique suffix for each temporary file."""
+    """An open directory. `temps` is a function that returns a unique suffix for each temporary file."""
 
     def __init__(self, fd: int, path: str, temps: Callable[[], str]) -> None:
         self.fd = fd
@@ -73,9 +73,10 @@ class Directory:
             return None
 
     def make_sub(self, name: str, *, sync: bool = False) -> Directory:
-        """Open a subdirectory, creating it and syncing this directory if it is missing.
+        """Open a subdirectory, creating it if it is missing.
 
-        Pass `sync=True` to sync regardless, in case the process that created it crashed before syncing.
+        The parent directory is synced only if the subdirectory was created. Pass `sync=True` to always sync,
+        in case an earlier process created the subdirectory and crashed before syncing.
         """
         created = True
         try:
@@ -176,7 +177,10 @@ class Directory:
         self.sync()
 
     def sweep(self, owner: str) -> None:
-        """Remove the temporary files that crashed processes left behind under the `owner` tag."""
+        """Remove leftover temporary files whose names contain the tag `owner`.
+
+        Crashed processes leave such files.
+        """
         prefix = f"{TEMP_PREFIX}{owner}-"
         for name in os.listdir(self.fd):
             if name.startswith(prefix):
@@ -187,7 +191,10 @@ class Directory:
         _sync(self.fd)
 
     def _discard(self, temp: str) -> None:
-        """Try to remove a temporary file. Readers ignore a leftover, and `sweep` removes it later."""
+        """Remove a temporary file, ignoring errors.
+
+        If the file remains, readers skip it and `sweep` removes it later.
+        """
         with suppress(OSError):
             os.unlink(temp, dir_fd=self.fd)
 

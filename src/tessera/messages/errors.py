@@ -1,4 +1,4 @@
-"""Errors specific to mail. `definite` is True for those that guarantee that nothing was changed."""
+"""Errors specific to mail. An error's `definite` attribute is True if the failed call changed nothing."""
 
 from __future__ import annotations
 

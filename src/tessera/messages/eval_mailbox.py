@@ -44,10 +44,12 @@ def open_boxes(catalog: Catalog, name: str) -> Boxes:
 
 
 def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draft) -> str:
-    """Deliver a message to or from the external mailbox, passed by name, and return the filename.
+    """Deliver a message to or from the external mailbox, and return the message's filename.
 
-    Raises `InvalidRequest` for an idempotency key, which requires a ledger. May also raise `NotFound` or
-    `Unavailable`.
+    Pass the external mailbox's name as `sender` or as `to`.
+
+    Raises `InvalidRequest` if the draft has an idempotency key, because keys are stored in a sent ledger and
+    these messages are not recorded in any ledger. May also raise `NotFound` or `Unavailable`.
     """
     draft.validate()
     if draft.idempotency_key is not None:

@@ -29,8 +29,8 @@ def exclusive(
 ) -> Iterator[None]:
     """Hold a directory's lock exclusively. The lock file is created if missing and is never removed.
 
-    Raises `Unavailable`, naming the holder, after `seconds`. Raises `LedgerDamaged` if the lock file is not a
-    regular file, and may raise `OSError`.
+    Raises `Unavailable` if the lock is not free within `seconds`. The error names the process that holds the
+    lock. Raises `LedgerDamaged` if the lock file is not a regular file, and may raise `OSError`.
     """
     fd = _acquire(directory, os.O_RDWR | os.O_CREAT, runtime, seconds)
     try:
@@ -43,10 +43,10 @@ def exclusive(
 def shared(
     directory: Directory, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
 ) -> Iterator[bool]:
-    """Hold a directory's lock in shared mode and yield True.
+    """Hold a directory's lock in shared mode, and yield True if the lock was taken.
 
-    Readers never create files, so this yields False without locking if the lock file does not exist. Raises
-    the same errors as `exclusive`.
+    If the lock file does not exist, this yields False without locking, because readers never create files.
+    Raises the same errors as `exclusive`.
     """
     try:
         fd = _acquire(directory, os.O_RDONLY, runtime, seconds)
@@ -60,7 +60,10 @@ def shared(
 
 
 def _acquire(directory: Directory, flags: int, runtime: Runtime, seconds: float) -> int:
-    """Lock the current lock file and return its descriptor, retrying if the file is replaced."""
+    """Lock a directory's lock file and return the file descriptor.
+
+    Retry if the file is replaced meanwhile.
+    """
     deadline_us = runtime.elapsed_us() + int(seconds * SECOND_US)
     while True:
         fd = os.open(NAME, flags | _OPEN, 0o666, dir_fd=directory.fd)

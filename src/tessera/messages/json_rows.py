@@ -1,4 +1,7 @@
-"""JSON output types for messages and ledger coverage. An absent field is distinct from a null one."""
+"""JSON output types for messages, and for coverage: how complete an agent's list of sent messages is.
+
+An absent field is distinct from a null field.
+"""
 
 from __future__ import annotations
 
@@ -8,17 +11,23 @@ from msgspec import UNSET, Struct, UnsetType
 
 
 class Unavailable(Struct, frozen=True, tag_field="_tag", tag="unavailable"):
-    """Coverage of an agent that has no ledger. Nothing is known about what it sent."""
+    """The coverage value for an agent without a sent ledger: nothing is known about the messages it sent."""
 
 
 class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
-    """Coverage that includes every message sent at or after `since` (Unix time in milliseconds)."""
+    """The coverage value for a list that includes every message sent at or after `since`.
+
+    `since` is a Unix time in milliseconds.
+    """
 
     since: int
 
 
 class Partial(Struct, frozen=True, tag_field="_tag", tag="partial"):
-    """Coverage that starts at `since` but excludes `pending` messages whose send is unfinished."""
+    """The coverage value for a list that is complete from `since`, except for unfinished sends.
+
+    `pending` is the number of unfinished sends.
+    """
 
     since: int
     pending: int
@@ -50,7 +59,7 @@ class SentMessageRow(Struct, frozen=True, rename=_NAMES):
 
 
 class SentMessages(Struct, frozen=True):
-    """An agent's sent messages and how complete the list is, as printed by `sent --json`."""
+    """The output of `sent --json`: an agent's sent messages, and how complete that list is."""
 
     coverage: Coverage
     messages: list[SentMessageRow]

@@ -1,10 +1,10 @@
 """Strict, validating access to the files in an agent's `resources/sent` directory.
 
-- `index.json`: the head, with the start time, row count and newest commit node
-- `active.json`: a pointer to the single in-flight publication
-- `pending/`: the record being published
-- `messages/`: rows, which are the published records
-- `commits/`: nodes, each linking a row to the previous node
+- `index.json`: the index, with the ledger's start time, row count and newest commit node
+- `active.json`: a pointer to the one message that is being sent
+- `pending/`: the record of the message that is being sent
+- `messages/`: rows, which are the records of sent messages
+- `commits/`: nodes of a hash chain, each linking a row to the previous node
 - `keys/`: receipts, each mapping an idempotency key to a row
 """
 
@@ -31,18 +31,21 @@ SUFFIX: Final = ".json"
 
 @dataclass(frozen=True, slots=True)
 class Intent:
-    """The state of an in-flight publication: its active pointer and pending record, each optional."""
+    """The files of an unfinished send: the `active.json` pointer and the pending record.
+
+    Either may be absent.
+    """
 
     active: Active | None = None
     record: Record | None = None
 
     @property
     def open(self) -> bool:
-        """True if a publication is in flight."""
+        """True if a send has started and not finished."""
         return self.active is not None or self.record is not None
 
     def require_consistent(self) -> None:
-        """Raise `LedgerDamaged` if the active pointer does not match the pending record."""
+        """Raise `LedgerDamaged` if `active.json` and the pending record both exist but do not match."""
         if self.active is not None and self.record is not None and self.active != as_active(self.record):
             raise LedgerDamaged("active.json does not match the pending message")
 
@@ -81,7 +84,7 @@ class Ledger:
         return self._open[name]
 
     def index(self) -> Index | None:
-        """Return the head, or None if there is none. Raises `LedgerDamaged` or `OSError`."""
+        """Read `index.json`, or return None if it does not exist. Raises `LedgerDamaged` or `OSError`."""
         raw = self.sent.read_or_none(INDEX)
         return (
             None
@@ -90,13 +93,17 @@ class Ledger:
         )
 
     def require_empty(self) -> None:
-        """Raise `LedgerDamaged` if a ledger without a head contains other state. May raise `OSError`."""
+        """Raise `LedgerDamaged` if the ledger has any message files. May raise `OSError`.
+
+        Call this when `index.json` is missing, because a ledger without an index must be empty.
+        """
         if self.intent().open or any(self.names(name) for name in (MESSAGES, COMMITS, KEYS)):
             raise LedgerDamaged(f"the sent ledger has files but no index.json: {self.sent.path}")
 
     def intent(self) -> Intent:
-        """Read the in-flight state, which has at most one pending record. Raises `LedgerDamaged` or
-        `OSError`.
+        """Read the files of an unfinished send: `active.json` and at most one pending record.
+
+        Raises `LedgerDamaged` or `OSError`.
         """
         raw = self.sent.read_or_none(ACTIVE)
         where = f"in-flight message {self.sent.where(ACTIVE)}"
@@ -117,7 +124,7 @@ class Ledger:
         return record
 
     def row(self, filename: str) -> Record | None:
-        """Return a message's row, or None. Raises `LedgerDamaged` or `OSError`."""
+        """Return the stored record of a sent message, or None. Raises `LedgerDamaged` or `OSError`."""
         row = self._parsed(MESSAGES, filename + SUFFIX, Record, "sent record")
         if row is not None and row.filename != filename:
             raise LedgerDamaged(f"a sent message does not match its file name: {filename}{SUFFIX}")
@@ -131,7 +138,10 @@ class Ledger:
         return node
 
     def receipt(self, name: str) -> Receipt | None:
-        """Return the receipt with this key digest, or None. Raises `LedgerDamaged` or `OSError`."""
+        """Return the receipt that maps an idempotency key to its message, or None.
+
+        `name` is the digest of the recipient and the key. Raises `LedgerDamaged` or `OSError`.
+        """
         receipt = self._parsed(KEYS, name + SUFFIX, Receipt, "idempotency key file")
         if receipt is not None and ledger_documents.key_digest(receipt.to, receipt.key) != name:
             raise LedgerDamaged(f"an idempotency key file does not match its name: {name}{SUFFIX}")
@@ -143,13 +153,16 @@ class Ledger:
         return [] if opened is None else opened.names()
 
     def stems(self, directory: str, label: str) -> list[str]:
-        """List a subdirectory with the `.json` suffixes removed. Raises `LedgerDamaged` if one is missing."""
+        """Return the filenames in a subdirectory, without their `.json` suffix.
+
+        Raises `LedgerDamaged` if a filename lacks the suffix.
+        """
         return [_stem(name, label) for name in self.names(directory)]
 
     def tip(self, index: Index) -> tuple[Node, Record] | None:
-        """Return the newest node and its row, both validated, or None if the ledger is empty.
+        """Return the newest commit node and its message record, or None if the ledger is empty.
 
-        Runs in constant time. Raises `LedgerDamaged` or `OSError`.
+        Both are validated, in constant time. Raises `LedgerDamaged` or `OSError`.
         """
         if index.tip is None:
             return None
@@ -161,8 +174,9 @@ class Ledger:
         return node, self.committed_row(node)
 
     def committed_row(self, node: Node) -> Record:
-        """Return the row that a node commits. Raises `LedgerDamaged` if it is missing or its digest
-        differs.
+        """Return the message record that a commit node refers to.
+
+        Raises `LedgerDamaged` if the record is missing or does not match the digest in the node.
         """
         row = self.row(node.filename)
         if row is None:
@@ -186,7 +200,11 @@ def _stem(name: str, label: str) -> str:
 
 
 def require_newest(record: Record, newest: Record | None) -> None:
-    """Raise `LedgerDamaged` unless a committed pending record without a pointer is the newest row."""
+    """Raise `LedgerDamaged` unless `record` equals `newest`, the most recently committed message.
+
+    Call this for a pending record that was already committed and has no `active.json`. Only the newest
+    message can be in that state.
+    """
     if newest is None or newest.filename != record.filename:
         raise LedgerDamaged(f"active.json is missing for the committed message: {record.filename}")
     if newest != record:
@@ -196,22 +214,22 @@ def require_newest(record: Record, newest: Record | None) -> None:
 
 
 def as_active(record: Record) -> Active:
-    """Build the active pointer for an in-flight record."""
+    """Build the contents of `active.json`, which points to the record that is being sent."""
     return Active(1, record.filename, ledger_documents.digest(record))
 
 
 def next_node(index: Index, record: Record) -> Node:
-    """Build the commit node that appends a record to the chain."""
+    """Build the commit node that appends a record to the ledger's hash chain."""
     return Node(1, index.count + 1, index.tip, record.filename, ledger_documents.digest(record))
 
 
 def as_receipt(record: Record) -> Receipt:
-    """Build the receipt for a record that has an idempotency key."""
+    """Build the receipt that maps a record's idempotency key to the record. The record must have a key."""
     assert record.idempotency_key is not None
     return Receipt(1, record.to, record.idempotency_key, record.filename, ledger_documents.digest(record))
 
 
 def receipt_name(record: Record) -> str:
-    """Return the filename of a record's receipt, without the suffix."""
+    """Return the name of the file that stores a record's idempotency key, without the `.json` suffix."""
     assert record.idempotency_key is not None
     return ledger_documents.key_digest(record.to, record.idempotency_key)

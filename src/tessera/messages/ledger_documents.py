@@ -30,7 +30,10 @@ class Document(Struct, frozen=True, forbid_unknown_fields=True, gc=False):
 
 
 class Index(Document, frozen=True):
-    """The head, `index.json`: start time in milliseconds, row count and digest of the newest node."""
+    """The contents of `index.json`: a ledger's start time, message count and newest commit node.
+
+    `since` is the start time in milliseconds, and `tip` is the digest of the newest commit node.
+    """
 
     version: int
     since: int
@@ -38,7 +41,7 @@ class Index(Document, frozen=True):
     tip: str | None
 
     def fault(self) -> str | None:
-        """Validate the version, the integer ranges, and that the count agrees with the tip."""
+        """Validate the version and integer ranges, and that `tip` is None exactly when `count` is 0."""
         if self.version != 1:
             return f"unsupported ledger index version {self.version}"
         if (self.count == 0) != (self.tip is None):
@@ -49,7 +52,7 @@ class Index(Document, frozen=True):
 
 
 class Active(Document, frozen=True, rename={"record_digest": "recordDigest"}):
-    """The pointer to the single in-flight publication, stored as `active.json`."""
+    """The contents of `active.json`, which points to the one message that is being sent."""
 
     version: int
     filename: str
@@ -65,7 +68,10 @@ class Active(Document, frozen=True, rename={"record_digest": "recordDigest"}):
 
 
 class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
-    """A commit node, `commits/<digest>.json`, which links a row to the previous node."""
+    """An entry in the ledger's hash chain, which refers to one sent message and to the previous entry.
+
+    It is stored as `commits/<digest>.json`.
+    """
 
     version: int
     ordinal: int
@@ -89,7 +95,10 @@ class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
 
 
 class Receipt(Document, frozen=True, rename={"record_digest": "recordDigest"}):
-    """A mapping from an idempotency key to its row, stored as `keys/<digest of [to, key]>.json`."""
+    """A file that maps an idempotency key to the message sent with that key.
+
+    It is stored as `keys/<digest of [to, key]>.json`.
+    """
 
     version: int
     to: str
@@ -134,7 +143,7 @@ class Record(Document, frozen=True, rename=_RECORD_NAMES):
     to_kind: str | UnsetType | None = UNSET
 
     def fault(self) -> str | None:
-        """Validate the version, filename, timestamp and version-specific endpoint fields."""
+        """Validate the version, filename and timestamp, and the fields that version 2 added."""
         kinds = (self.from_kind, self.to_kind)
         if self.version not in (1, 2):
             return f"unsupported sent record version {self.version}"
@@ -161,7 +170,10 @@ def digest(document: Document) -> str:
 
 
 def key_digest(to: str, key: str) -> str:
-    """Return the digest that names a key's receipt. The sender is implied by the ledger."""
+    """Return the digest of a recipient and an idempotency key, which is used as the name of the key's file.
+
+    The sender is not included, because each sender has its own ledger.
+    """
     return hashlib.sha256(_encode([to, key])).hexdigest()
 
 

@@ -1,8 +1,11 @@
-"""Attribution of version 1 rows whose sender or recipient is an ambiguous legacy identity.
+"""Determining which agent an old name refers to, in version 1 records of sent messages.
 
-Before ids existed, an agent was known as `<host>.<identity>`, and migration made that string its id. If a
-retired and an active agent shared the string, the active agent kept it and the retired one got a new id. In a
-version 1 row the string can then mean either agent, so it can only be attributed to the row's owner.
+Before ids existed, an agent was known by its legacy identity, `<host>.<identity>`. Migration made that name
+the agent's id. If a retired and an active agent shared the name, the active agent kept it and the retired
+agent got a new id.
+
+In a version 1 record, a shared name can therefore mean either agent. The name can be resolved only where it
+stands for the agent that owns the record.
 """
 
 from __future__ import annotations
@@ -28,7 +31,11 @@ Contested: TypeAlias = dict[str, frozenset[str]]  # Legacy identity -> the ids a
 class Collision(
     Struct, frozen=True, forbid_unknown_fields=True, rename={"legacy_bus_identity": "legacyBusIdentity"}
 ):
-    """A shared legacy identity, the agent that kept it, and the ids assigned to the others."""
+    """An old `<host>.<identity>` name that several agents shared.
+
+    `keeper` is the agent that kept the name as its id, and `reassigned` lists the new ids of the other
+    agents.
+    """
 
     legacy_bus_identity: str
     keeper: str
@@ -55,7 +62,7 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
 
 
 class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
-    """The contents of `agent-id-migration.json`, an alternative format for collision metadata."""
+    """The contents of `agent-id-migration.json`, an alternative record of names that agents shared."""
 
     schema: Literal["st2.agent-id-migration.v1"]
     migrated_at_ms: int
@@ -64,7 +71,10 @@ class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrat
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """A message's sender or recipient. `id` is the id to reply to, or None if it cannot be attributed."""
+    """A message's sender or recipient.
+
+    `id` is the id to reply to, or None if the agent cannot be determined.
+    """
 
     kind: str
     value: str
@@ -72,14 +82,15 @@ class Party:
 
     @property
     def shown(self) -> str:
-        """The value to display, marked as a historical address if it cannot be attributed."""
+        """The name to display. It is labelled `(historical address)` if the agent cannot be determined."""
         return self.value if self.id is not None else f"{self.value} (historical address)"
 
 
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
-    """Determine which agent a row's sender or recipient refers to.
+    """Determine which agent is meant by `value`, the sender or recipient field of a message record.
 
-    `owner` is the id of the row's owner if this endpoint is the owner, and None otherwise.
+    If the field stands for the agent that owns the record, pass that agent's id as `owner`. Otherwise pass
+    None.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:
@@ -88,9 +99,10 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
 
 
 def read(root: Directory) -> Contested:
-    """Read the reassigned legacy identities from both metadata files.
+    """Return the new ids of agents that had to give up a shared name, keyed by that name.
 
-    A missing file counts as empty. An unreadable or invalid file raises `LedgerDamaged`.
+    The ids are read from `legacy-id-collisions.json` and `agent-id-migration.json`. A missing file counts as
+    empty. An unreadable or invalid file raises `LedgerDamaged`.
     """
     try:
         control = root.sub_or_none(CONTROL)
@@ -121,7 +133,7 @@ def read(root: Directory) -> Contested:
 
 
 def encode(contested: Contested) -> bytes:
-    """Encode collisions as `legacy-id-collisions.json`."""
+    """Encode the shared names and their replacement ids as the contents of `legacy-id-collisions.json`."""
     entries = [Collision(legacy, legacy, sorted(assigned)) for legacy, assigned in sorted(contested.items())]
     return msgspec.json.encode(Collisions(COLLISIONS_SCHEMA, entries))
 

@@ -1,5 +1,6 @@
-"""An agent's inbox and archive. Messages arrive atomically, never change, and are moved only by their
-owner.
+"""An agent's inbox and archive.
+
+Messages arrive atomically, never change, and are moved only by their owner.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class Boxes:
         return any(box is not None and box.has(filename) for box in (self.inbox, self.archive))
 
     def deliver(self, filename: str, content: bytes) -> None:
-        """Durably write a message to the inbox, unless an identical one was already delivered or archived.
+        """Durably write a message to the inbox, unless an identical message is there or in the archive.
 
         Raises `MessageCollision` if a different message has the same filename. May raise `OSError`.
         """
@@ -108,8 +109,8 @@ class Boxes:
     def listed(self, *, archive: bool = False) -> list[str]:
         """Return the filenames in the inbox or archive, oldest first.
 
-        An archived message is left out of the inbox even if a restore put a copy back there. Raises
-        `LedgerDamaged` or `OSError`.
+        The inbox listing omits archived messages, even if restoring a backup has put a copy back in the
+        inbox. Raises `LedgerDamaged` or `OSError`.
         """
         box = self.archive if archive else self.inbox
         names = [] if box is None else [name for name in box.names() if naming.is_filename(name)]
@@ -119,8 +120,9 @@ class Boxes:
         return [name for name in names if name not in archived]
 
     def message(self, filename: str, *, archive: bool = False) -> bytes | None:
-        """Return a message's bytes from the inbox or archive, or None. Raises `LedgerDamaged` or
-        `OSError`.
+        """Return a message's bytes from the inbox or archive, or None.
+
+        Raises `LedgerDamaged` or `OSError`.
         """
         box = self.archive if archive else self.inbox
         return None if box is None else box.read_or_none(filename)

@@ -60,8 +60,8 @@ def render(
 def parse(text: str) -> Parsed:
     """Parse a message's headers and body.
 
-    Text without a complete `---` header block is treated as all body. Unknown headers are ignored, and the
-    last of a repeated header wins.
+    If there is no complete `---` header block, the whole text is the body. Unknown headers are ignored. If a
+    header is repeated, its last value is used.
     """
     opener = next((opener for opener in ("---\n", "---\r\n") if text.startswith(opener)), None)
     close = -1 if opener is None else text.find("\n---", len(opener))

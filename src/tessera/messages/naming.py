@@ -50,7 +50,10 @@ def is_digest(text: str) -> bool:
 
 
 def is_id(text: str) -> bool:
-    """Return True for a valid agent id: 1 to 255 printable ASCII characters that cannot form a path."""
+    """Return True for a valid agent id: 1 to 255 printable ASCII characters.
+
+    An id cannot contain spaces, slashes, backslashes or `..`, or start or end with a dot.
+    """
     return _ID.fullmatch(text) is not None and not (text[0] == "." or text[-1] == "." or ".." in text)
 
 
@@ -86,7 +89,7 @@ def require_line(text: str | None, where: str) -> None:
 
 
 def require_key(key: str | None) -> None:
-    """Raise `InvalidRequest` if an idempotency key would not survive a round trip through a header."""
+    """Raise `InvalidRequest` unless an idempotency key can be written to a header and read back unchanged."""
     if key is None:
         return
     require_line(key, "idempotency_key")

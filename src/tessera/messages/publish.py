@@ -38,7 +38,10 @@ from tessera.messages.mailboxes import Boxes
 
 @dataclass(slots=True)
 class Publication:
-    """A message being published. `recipient` is None if an existing row proves that it was delivered."""
+    """A message that is being sent, with the ledger and mailboxes that it is written to.
+
+    `recipient` is None if the sender's ledger already shows that the message was delivered.
+    """
 
     ledger: Ledger
     index: Index
@@ -47,10 +50,12 @@ class Publication:
 
 
 def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
-    """Return the head, creating it if missing so that it covers all later sends (step 1).
+    """Return the ledger's index, creating `index.json` if it is missing (step 1 of a send).
 
-    Raises `LedgerDamaged` if there is state without a head, or if the newest node or row is damaged. May
-    raise `OSError`.
+    A new index records the current time. The ledger lists every message sent from then on.
+
+    Raises `LedgerDamaged` if the ledger has message files but no index, or if the newest commit node or its
+    message is damaged. May raise `OSError`.
     """
     ledger.make()
     index = ledger.index()
@@ -65,7 +70,10 @@ def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
 
 
 def reserve(publication: Publication) -> None:
-    """Write the pending record, named by its digest, which fixes the message's content (step 4)."""
+    """Write the message's record to `pending/<digest>.json` (step 4 of a send).
+
+    From here on, the message's content cannot change.
+    """
     name = ledger_documents.digest(publication.record) + SUFFIX
     _ensure_file(
         publication.ledger.made(PENDING),
@@ -76,7 +84,7 @@ def reserve(publication: Publication) -> None:
 
 
 def activate(publication: Publication) -> None:
-    """Write the active pointer, which marks this as the only publication in flight (step 5)."""
+    """Write `active.json`, which marks this message as the only one being sent (step 5 of a send)."""
     _ensure_file(
         publication.ledger.sent,
         ACTIVE,
@@ -86,7 +94,7 @@ def activate(publication: Publication) -> None:
 
 
 def deliver(publication: Publication) -> None:
-    """Write the recipient's copy, unless the recipient has already archived it (step 6)."""
+    """Write the message to the recipient's inbox, unless it was already archived (step 6 of a send)."""
     if publication.recipient is not None:
         publication.recipient.deliver(
             publication.record.filename, publication.record.rendered_message.encode()
@@ -94,7 +102,7 @@ def deliver(publication: Publication) -> None:
 
 
 def record_row(publication: Publication) -> None:
-    """Write the sender's row, which is identical to the pending record (step 7)."""
+    """Write a copy of the pending record to the sender's `messages` directory (step 7 of a send)."""
     directory = publication.ledger.made(MESSAGES)
     _ensure_file(
         directory,
@@ -105,7 +113,7 @@ def record_row(publication: Publication) -> None:
 
 
 def link_node(publication: Publication) -> None:
-    """Write the commit node that links the row to the current head (step 8)."""
+    """Write the commit node that links the message to the previous newest node (step 8 of a send)."""
     node = next_node(publication.index, publication.record)
     _ensure_file(
         publication.ledger.made(COMMITS),
@@ -116,7 +124,10 @@ def link_node(publication: Publication) -> None:
 
 
 def commit_head(publication: Publication) -> None:
-    """Advance the head to the new node, after which the message counts as sent (step 9)."""
+    """Update `index.json` to point to the new commit node (step 9 of a send).
+
+    From here on, the message counts as sent.
+    """
     node = next_node(publication.index, publication.record)
     if node.ordinal > ledger_documents.U64_MAX:
         raise LedgerDamaged("the ledger has too many commits")
@@ -125,7 +136,7 @@ def commit_head(publication: Publication) -> None:
 
 
 def publish_receipt(publication: Publication) -> None:
-    """Write the receipt that maps the idempotency key, if any, to the row (step 9)."""
+    """Write the file that maps the idempotency key, if any, to the message (step 9 of a send)."""
     if publication.record.idempotency_key is not None:
         name = receipt_name(publication.record) + SUFFIX
         receipt = as_receipt(publication.record)
@@ -138,14 +149,15 @@ def publish_receipt(publication: Publication) -> None:
 
 
 def clear_pending(publication: Publication) -> None:
-    """Remove the pending record (step 10)."""
+    """Remove the message's record from the `pending` directory (step 10 of a send)."""
     publication.ledger.made(PENDING).remove(ledger_documents.digest(publication.record) + SUFFIX)
 
 
 def clear_active(publication: Publication) -> None:
-    """Remove the active pointer (step 10).
+    """Remove `active.json` (step 10 of a send).
 
-    Both removals are synced so that neither file can reappear during the next publication.
+    This removal and the removal of the pending record are both synced, so that neither file can reappear
+    during the next send.
     """
     publication.ledger.sent.remove(ACTIVE)
 
@@ -177,7 +189,10 @@ def run_steps(publication: Publication, runtime: Runtime, state: str | None = NE
 
 
 def _ensure_file(directory: Directory, name: str, document: Document, collision: str) -> None:
-    """Durably create a file with this document, or verify and sync an existing identical one."""
+    """Durably write a document to a new file. If the file exists, check that it is identical and sync it.
+
+    Raises `LedgerDamaged`, with `collision` as the message, if the existing file differs.
+    """
     content = ledger_documents.canonical_bytes(document)
     try:
         directory.create(name, content)

@@ -1,7 +1,7 @@
 """Reading and validating a complete sent ledger.
 
-A read never writes. It returns the history and its coverage, or raises `LedgerDamaged` if any file is
-missing, unexpected, substituted, corrupt or unreadable.
+A read never writes. It returns the sent messages and how complete that list is. It raises `LedgerDamaged` if
+any file is missing, unexpected, substituted, corrupt or unreadable.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _TRIES: Final = 3  # Attempts at an unlocked read that races with ledger creatio
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """An agent's sent messages, sorted by time and filename, and their coverage."""
+    """An agent's sent messages, sorted by time and filename. `coverage` shows how complete the list is."""
 
     coverage: Coverage
     rows: list[Record] = field(default_factory=list)
@@ -42,14 +42,18 @@ class History:
 
 @dataclass(slots=True)
 class Chain:
-    """The rows reachable from the head, by filename and newest first, and the digests of their nodes."""
+    """The committed messages, found by following the ledger's hash chain from its newest node.
+
+    `rows` holds the message records, keyed by filename and newest first. `nodes` holds the digests of the
+    commit nodes.
+    """
 
     rows: dict[str, Record] = field(default_factory=dict)
     nodes: set[str] = field(default_factory=set)
 
     @property
     def newest(self) -> Record | None:
-        """The most recently committed row."""
+        """The most recently committed message, or None if there is none."""
         return next(iter(self.rows.values()), None)
 
 
@@ -102,7 +106,7 @@ def walk(ledger: Ledger) -> History:
 
 
 def _chain(ledger: Ledger, index: Index) -> Chain:
-    """Follow the chain from the head, checking that it has exactly `index.count` rows."""
+    """Follow the hash chain back from its newest node, checking that it has exactly `index.count` nodes."""
     chain = Chain()
     name = index.tip
     for ordinal in range(index.count, 0, -1):
@@ -128,7 +132,7 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
 
 
 def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
-    """Return True if the only step left is to remove the newest row's pending record."""
+    """Return True if the newest message is committed, and only its pending record remains to be removed."""
     record = intent.record
     if record is None or intent.active is not None or ledger.row(record.filename) is None:
         return False
@@ -137,7 +141,7 @@ def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
 
 
 def _check_intent(intent: Intent, chain: Chain) -> None:
-    """Check that the active pointer refers to the newest row or to an uncommitted pending record."""
+    """Check that `active.json` refers either to the newest committed message or to a pending message."""
     active = intent.active
     if active is None:
         return
@@ -153,7 +157,7 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
 
 
 def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> None:
-    """Check that every row and node is either reachable from the head or part of the in-flight send."""
+    """Check that every file in `messages` and `commits` belongs to the hash chain or the unfinished send."""
     explained = chain.nodes
     for filename in ledger.stems(MESSAGES, "sent record"):
         if filename in chain.rows:
@@ -170,9 +174,9 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
 
 
 def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
-    """Check that rows with idempotency keys and receipts match one to one.
+    """Check that the files in `keys` correspond one to one to the messages that have an idempotency key.
 
-    The in-flight row may lack its receipt.
+    A message whose send is unfinished may not have its key file yet.
     """
     in_flight = {document.filename for document in (intent.active, intent.record) if document is not None}
     keyed = [row for row in chain.rows.values() if row.idempotency_key is not None]

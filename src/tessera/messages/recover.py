@@ -1,4 +1,4 @@
-"""Crash recovery, which determines how far an interrupted publication got and completes it."""
+"""Crash recovery, which determines how far an interrupted send got and completes it."""
 
 from __future__ import annotations
 
@@ -19,10 +19,13 @@ Recipients = Callable[[Record], AbstractContextManager[Boxes]]
 def recover(
     ledger: Ledger, index: Index, recipients: Recipients, owner: str, runtime: Runtime
 ) -> tuple[Index, Record | None]:
-    """Complete any in-flight publication (step 2), and return the new head and the pending record found.
+    """Complete the sender's interrupted send, if there is one (step 2 of a send).
 
-    The record lets a repeated send return the original filename. `recipients` opens a record's destination
-    mailboxes, and `owner` is the tag on the sender's temporary files.
+    Returns the updated index, and the interrupted message's record or None. If the caller is repeating that
+    send, it can use the record to return the original filename.
+
+    `recipients` is a function that opens the mailboxes of a record's recipient. `owner` is the tag in the
+    names of the sender's temporary files.
 
     Raises `PendingStuck` if the recipient cannot be found, and may raise `LedgerDamaged`, `MessageCollision`
     or `OSError`.
@@ -51,7 +54,7 @@ def recover(
 
 
 def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
-    """Return the newest row if the in-flight publication already committed it and only needs cleanup."""
+    """Return the interrupted message's record if it is committed and only cleanup remains, or None."""
     active, record = intent.active, intent.record
     tip = ledger.tip(index) if intent.open else None
     newest = None if tip is None else tip[1]
@@ -72,8 +75,8 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
 def _sweep(ledger: Ledger, owner: str, *, everywhere: bool) -> None:
     """Remove temporary files left by crashed processes.
 
-    The large directories are scanned only if a publication is in flight, because only then can they contain
-    leftovers.
+    The large `messages`, `commits` and `keys` directories are scanned only if `everywhere` is set. They can
+    contain leftovers only while a send is unfinished.
     """
     ledger.sent.sweep(owner)
     for name in (PENDING, MESSAGES, COMMITS, KEYS) if everywhere else (PENDING,):

@@ -56,7 +56,7 @@ class Draft:
 
 @dataclass(frozen=True, slots=True)
 class Sender:
-    """A sending agent with its locked ledger and current head."""
+    """A sending agent, with its locked ledger and the ledger's current index."""
 
     catalog: Catalog
     subject: Subject
@@ -104,7 +104,10 @@ def _require_current(subject: Subject) -> None:
 
 @contextmanager
 def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tuple[Sender, Record | None]]:
-    """Lock the sender's ledger, run steps 1 and 2, and yield the sender and any recovered record."""
+    """Lock the sender's ledger, create its index if needed, and complete any interrupted send.
+
+    These are steps 1 and 2 of a send. Yields the `Sender`, and the interrupted message's record or None.
+    """
     with (
         catalog.directory(sender, catalog.temps_of(sender)) as home,
         home.make_sub(RESOURCES) as resources,
@@ -140,10 +143,10 @@ def _recipient_boxes(
 
 
 def recipient_of(record: Record, book: Book, contested: legacy_identities.Contested, catalog: str) -> Subject:
-    """Return a record's recipient, matched by id.
+    """Return the agent that a message record is addressed to, matched by id.
 
-    Raises `LookupError` unless exactly one agent has the id, `Unattributed` for an ambiguous legacy identity,
-    and `InvalidState` if the recipient is not an agent.
+    Raises `LookupError` unless exactly one agent has the id. Raises `Unattributed` if the recipient is an old
+    name that several agents shared, and `InvalidState` if the recipient is not an agent.
     """
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
     if party.id is None:
@@ -165,7 +168,7 @@ def stuck(record: Record, reason: str) -> PendingStuck:
 
 
 def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
-    """Build the record with its endpoints, filename and rendered text (step 3).
+    """Build a message's record, with its sender, recipient, filename and rendered text (step 3 of a send).
 
     The fields are parsed back from the rendered text so that they match what the recipient reads.
     """
@@ -218,8 +221,8 @@ def _unused_filename(locked: Sender, boxes: Boxes) -> str:
 def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> str | None:
     """Return the original filename if this message is a duplicate, or None.
 
-    With an idempotency key, any earlier send can match. Without one, only the send that was just recovered
-    can.
+    A message with an idempotency key can duplicate any earlier message. A message without a key is compared
+    only with `recovered`, the interrupted message that was just completed.
     """
     if record.idempotency_key is None:
         return recovered.filename if recovered and _same_operation(locked, recovered, record) else None

@@ -1,4 +1,4 @@
-"""Ledger verification: the checks of a normal read, plus a consistency check of each row."""
+"""Ledger verification: the checks of a normal read, plus a consistency check of each sent message."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from tessera.messages.ledger_documents import Record
 class AgentReport(Struct, frozen=True):
     """The verification result for one agent.
 
-    Partial coverage is not an error, because the next send completes the pending message.
+    An unfinished send makes `coverage` partial. That is not an error, because the agent's next send completes
+    the unfinished one.
     """
 
     id: str
@@ -56,9 +57,9 @@ def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Con
 
 
 def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> None:
-    """Raise `LedgerDamaged` if a row's fields disagree with its filename, owner or rendered text.
+    """Raise `LedgerDamaged` if a sent message's fields disagree with its filename, sender or rendered text.
 
-    A normal read checks only the hash chain and would accept such a row.
+    A normal read checks only the hash chain, so it would not notice such a mismatch.
     """
     parsed = message_text.parse(row.rendered_message)
     sender = legacy_identities.attribute(row.from_, row.from_kind, row.version, owner, contested)

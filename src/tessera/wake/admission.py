@@ -31,7 +31,10 @@ NAMED_MAX: Final = 10  # Endpoints listed in an error message.
 
 
 def check_sizes(request: Send) -> str:
-    """Reject an empty body or an oversized body or metadata, and return the metadata as JSON text."""
+    """Validate the sizes of a wake's body and metadata, and return the metadata as JSON text.
+
+    The body must not be empty, and neither the body nor the metadata may exceed its size limit.
+    """
     size = len(request.body.encode())
     if size > BODY_BYTES_MAX:
         raise BodyTooLarge(limit=BODY_BYTES_MAX, got=size)
@@ -45,10 +48,10 @@ def check_sizes(request: Send) -> str:
 
 
 def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
-    """Store a new wake, or return the existing one with the same idempotency key.
+    """Store a new wake, or return the existing wake that has the same idempotency key.
 
-    Raises `Unavailable` or `AmbiguousEndpoint` without creating a wake, and `IdempotencyConflict` if the key
-    was used for different content.
+    Raises `Unavailable` if no endpoint is live and `AmbiguousEndpoint` if several are. No wake is created in
+    either case. Raises `IdempotencyConflict` if the key was used for different content.
     """
     existing: MessageRow | None = tx.one(
         "message_of_key", client_id=request.client_id, idempotency_key=request.idempotency_key
@@ -92,10 +95,10 @@ def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
 
 
 def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
-    """Reset a failed wake's attempts, or move a pending wake off an endpoint that has ended.
+    """Retry a wake that has failed, or that is pending on an endpoint that has ended.
 
-    A wake whose endpoint has ended moves to the requested endpoint or the only live one. Raises
-    `InvalidState` for a wake in any other state.
+    A failed wake's attempt count is reset. If the wake's endpoint has ended, the wake moves to the requested
+    endpoint, or else to the repository's only live endpoint. Raises `InvalidState` for any other wake.
     """
     row = message(tx, request.message_id)
     old: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
@@ -129,8 +132,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
 def _choose_endpoint(tx: Transaction, repo: str, named: str | None) -> EndpointRow:
     """Return the requested endpoint, or else the repository's only live endpoint.
 
-    Never picks among several. Raises `AmbiguousEndpoint`, or `Unavailable` with a list of any stale
-    endpoints.
+    Raises `AmbiguousEndpoint` instead of choosing among several live endpoints. Raises `Unavailable` if none
+    is live, and lists any stale endpoints in the error.
     """
     live = endpoint_registry.serving(tx, repo, named)
     if named is not None:
@@ -171,8 +174,9 @@ def _why_unavailable(row: EndpointRow | None) -> str:
 def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str) -> dict[str, Any]:
     """Handle a send that reuses an idempotency key.
 
-    Returns the existing wake if the content matches and raises `IdempotencyConflict` otherwise. If the wake's
-    endpoint has ended, the wake moves to the requested endpoint or the only live one.
+    Returns the existing wake if the content matches, and raises `IdempotencyConflict` otherwise. If the
+    wake's endpoint has ended, the wake moves to the requested endpoint, or else to the repository's only live
+    endpoint.
     """
     differs = [
         name
@@ -225,7 +229,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
     """Return True if a repeated send names an endpoint that has not ended.
 
-    A request that names an ended endpoint is a repeat from before the wake moved, not a request to move it.
+    Only such a send can ask to move the wake. A send that names an ended endpoint merely repeats the request
+    that was made before the wake moved.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

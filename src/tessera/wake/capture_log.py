@@ -1,4 +1,7 @@
-"""The capture file, a JSON Lines record of every accepted wake that `tessera wake replay` can resend."""
+"""The capture file, a JSON Lines record of every accepted wake.
+
+`tessera wake replay` resends those wakes.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ PAGE = 200
 
 
 class _CapturedLine(msgspec.Struct):
-    """The one field that identifies a line as a captured wake."""
+    """A line of the capture file, reduced to `message_id`. Lines without that field are not wakes."""
 
     message_id: str
 
@@ -84,7 +87,7 @@ def _message_id(line: bytes) -> str | None:
 
 
 def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
-    """Return the sequence number of the first of these messages found in the store, or 0."""
+    """Return the sequence number of the first wake in `message_ids` that exists in the store, or else 0."""
     rows = (tx.one("message", message_id=message_id) for message_id in message_ids)
     return next((row.seq for row in rows if row is not None), 0)
 
@@ -112,11 +115,12 @@ def _line(row: MessageRow) -> dict[str, Any]:
 
 
 def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]:
-    """Build the `send` request that replays a captured line.
+    """Build the `send` request that replays a line of the capture file.
 
-    The idempotency key is the original message id, or a digest of the content if there is no id. A line that
-    came from an earlier replay gets that replay's key. `originals` tracks those keys by message id, so chains
-    of replays resolve to the first wake.
+    The request's idempotency key is the original wake's id, or a digest of the content if the line has no id.
+
+    A line that was itself written by a replay keeps the key that the replay used. `originals` holds those
+    keys, keyed by message id, so that a replay of a replay still uses the first wake's id.
 
     Raises `KeyError` or `TypeError` if the line is not a captured wake.
     """

@@ -1,4 +1,4 @@
-"""The wake service client. It opens a connection per operation, so service restarts need no handling."""
+"""The wake service client. It opens a new connection for each operation, so it survives service restarts."""
 
 from __future__ import annotations
 

@@ -83,7 +83,7 @@ async def _serve(
 
 
 class Daemon:
-    """The service's client connections, delivery loop and watch loop."""
+    """The running service, which serves client connections and runs the `deliver` and `watch` loops."""
 
     def __init__(self, service: Service, listener: Listener) -> None:
         self._service = service
@@ -159,7 +159,7 @@ class Daemon:
             writer.close()
 
     async def _handle_request(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
-        """Handle one request, and return True if the connection can take another."""
+        """Handle one request, and return True if the connection can be used for another request."""
         line = await _read_line(reader, READ_SECONDS_MAX)
         if line is None:
             return False
@@ -185,8 +185,9 @@ class Daemon:
         return True
 
     async def _attach(self, payload: dict[str, Any], streams: Streams) -> None:
-        """Serve the connection from a `wake run` wrapper. Its endpoint is live while the connection is
-        open.
+        """Serve a connection from a `wake run` process.
+
+        That process's endpoint is live until the connection closes.
         """
         request: Attach = protocol.decode_request(payload, Attach)
         reader, writer = streams
@@ -223,7 +224,11 @@ class Daemon:
         self._service.work_pending.set()
 
     async def _subscribe(self, payload: dict[str, Any], streams: Streams) -> None:
-        """Stream events after a sequence number. A subscriber that lags is sent a cursor and disconnected."""
+        """Stream events to a subscriber, starting after the requested sequence number.
+
+        A subscriber that falls too far behind is sent the sequence number to resume after, and is then
+        disconnected.
+        """
         request: Subscribe = protocol.decode_request(payload, Subscribe)
         writer = streams[1]
         high = await self._service.run(queries.last_event)

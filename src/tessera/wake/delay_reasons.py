@@ -82,12 +82,15 @@ _EXIT_CODE: Final = re.compile(r"^(command_exit)_-?[0-9]+$")
 
 
 def word(reason: str) -> str:
-    """Return a reason's code, without any details or exit code."""
+    """Return the code at the start of a reason, such as `command_exit` for `command_exit_1: not found`."""
     return _EXIT_CODE.sub(r"\1", reason.split(": ", 1)[0])
 
 
 def explained(reason: str) -> str:
-    """Append the explanation to a reason. An unknown reason, such as a tmux error, is returned unchanged."""
+    """Return a reason code followed by a sentence that explains it.
+
+    An unknown reason, such as a tmux error, is returned unchanged.
+    """
     sentence = SENTENCES.get(word(reason))
     return reason if sentence is None else f"{reason.removesuffix(': ')}. {sentence}"
 
@@ -95,7 +98,7 @@ def explained(reason: str) -> str:
 def why(message: Mapping[str, Any]) -> str | None:
     """Return the reason why a wake has not been delivered, or None.
 
-    An earlier attempt's failure is ignored if the wake has been written since.
+    The failure of an earlier attempt is ignored if a later attempt wrote the wake to its endpoint.
     """
     reason: str | None = message["deferred_reason"] or message["last_failure_reason"]
     is_undelivered = message["state"] in (states.PENDING, states.FAILED)

@@ -21,7 +21,10 @@ from tessera.wake.store import Transaction
 
 
 class Delivery(msgspec.Struct, frozen=True):
-    """A claimed wake, with its lease and the progress of earlier attempts on the same endpoint."""
+    """A wake that is leased for one delivery attempt, with flags for how far earlier attempts got.
+
+    Only attempts on the same endpoint are considered.
+    """
 
     message: MessageRow
     lease_id: str
@@ -31,7 +34,7 @@ class Delivery(msgspec.Struct, frozen=True):
     handed_before: bool  # The session received the text in an attempt since the last retry.
 
     def framed(self) -> str:
-        """Return the text to write, labelled as a repeat if an earlier attempt wrote it."""
+        """Return the text to deliver, labelled as a repeat if an earlier attempt already wrote the wake."""
         row, repeat = self.message, self.written_before
         return frame(row.message_id, row.sender_repo, row.body, delivery=row.total_attempts, repeat=repeat)
 
@@ -53,7 +56,10 @@ def message(tx: Transaction, message_id: str) -> MessageRow:
 
 
 def defer(tx: Transaction, message_id: str, reason: str) -> None:
-    """Record that the endpoint is not ready. This counts as an attempt only if it lasts too long."""
+    """Record that a wake must wait because its endpoint is not ready.
+
+    Waiting counts as a failed attempt only if it lasts too long.
+    """
     row = message(tx, message_id)
     if row.state != states.PENDING or row.lease_id is not None:
         return
@@ -101,9 +107,9 @@ def claim(tx: Transaction, message_id: str) -> Delivery | None:
 
 
 def _was_cut_off(attempt: AttemptRow) -> bool:
-    """Return True if the service stopped before recording whether the text was handed over.
+    """Return True if the service stopped during an attempt, before recording whether the text was sent.
 
-    In that case, only the session's transcript shows whether the text arrived.
+    In that case, only the agent session's transcript shows whether the text arrived.
     """
     return attempt.phase == "typing" and attempt.outcome == "lease_expired"
 
@@ -126,7 +132,10 @@ def _end(tx: Transaction, row: MessageRow, outcome: str, reason: str | None) -> 
 
 
 def note_phase(tx: Transaction, message_id: str, lease_id: str, phase: str) -> bool:
-    """Record the phase that the writer is entering. Return False if the lease was lost and it must stop."""
+    """Record that a delivery attempt is entering `phase`, such as `typing` or `typed`.
+
+    Returns False if the attempt has lost its lease, in which case the caller must stop.
+    """
     row = message(tx, message_id)
     if row.lease_id != lease_id:
         return False
@@ -135,9 +144,9 @@ def note_phase(tx: Transaction, message_id: str, lease_id: str, phase: str) -> b
 
 
 def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason: str | None) -> str:
-    """Record an attempt's outcome and return the wake's state.
+    """Record a delivery attempt's outcome and return the wake's state.
 
-    A writer that lost its lease can update only its own attempt row.
+    If the attempt has lost its lease, only the attempt's own row can be updated. The wake is left unchanged.
     """
     row = message(tx, message_id)
     if row.lease_id != lease_id:
@@ -157,7 +166,10 @@ def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason
 
 
 def put_back(tx: Transaction, message_id: str, lease_id: str, reason: str) -> None:
-    """Release a wake without counting an attempt, because the endpoint received none of it."""
+    """Release a wake's lease without counting an attempt.
+
+    Use this when none of the text reached the endpoint.
+    """
     row = message(tx, message_id)
     if row.lease_id != lease_id:
         return
@@ -173,7 +185,7 @@ def _fail(tx: Transaction, row: MessageRow, outcome: str, reason: str) -> Messag
 
 
 def sweep(tx: Transaction) -> int:
-    """Fail the attempts whose lease or acknowledgement deadline has expired, and return their number."""
+    """Fail the attempts whose lease or acknowledgement deadline has expired, and return the count."""
     expired = tx.all("leases_over", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
     unacknowledged = tx.all("unanswered", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
     if expired or unacknowledged:
@@ -189,7 +201,7 @@ def sweep(tx: Transaction) -> int:
 
 
 def shift(tx: Transaction, by_ms: int) -> None:
-    """Shift all open deadlines after a clock change or system sleep, preserving their remaining time."""
+    """Move all pending deadlines by `by_ms`, to compensate for a clock change or system sleep."""
     tx.write("shift_messages", by=by_ms)
     tx.write("shift_endpoints", by=by_ms)
 
@@ -223,10 +235,10 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
 
 
 def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
-    """Record an agent's activity as reported by a hook, and acknowledge the wakes in its prompt.
+    """Record the activity that an agent's hook reported, and acknowledge the wakes the agent received.
 
-    A hook can acknowledge only wakes assigned to its own endpoint or to one that its endpoint replaced, even
-    if the prompt quotes other ids.
+    A prompt can quote the id of any wake, so not every reported id is acknowledged. The wake must be assigned
+    to the agent's endpoint, or to an earlier endpoint that the agent's endpoint replaced.
     """
     endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [

@@ -1,7 +1,8 @@
-"""The dispatcher, which runs one writer per endpoint and delivers its wakes in the order they were sent.
+"""The dispatcher, which delivers each endpoint's wakes in the order they were sent.
 
-`step` does the work that is due and starts writers in the background. The daemon calls it after each send and
-on a timer, and tests call it with a fake clock.
+Each endpoint has at most one writer, a background task that delivers its wakes. `Dispatcher.step` does the
+work that is due and starts the writers. The daemon calls `step` after each send and on a timer, and tests
+call it with a fake clock.
 
 Why: docs/decisions/wakes.md#deadlines-follow-clock-jumps
 """
@@ -48,7 +49,7 @@ Run = Callable[..., Awaitable[Any]]
 
 
 class WriterGate:
-    """The `Gate` that lets a writer continue only while it holds its lease and has time left."""
+    """The `Gate` that lets a delivery attempt continue only while it holds its lease and has time left."""
 
     def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
         self._run, self._runtime, self._delivery = run, runtime, delivery
@@ -73,7 +74,10 @@ class WriterGate:
 
 
 class Dispatcher:
-    """The scheduler of the endpoints' writers. `run` executes a store operation."""
+    """The scheduler that starts a writer, a background delivery task, for each endpoint that has wakes due.
+
+    `run` is a function that executes a store operation.
+    """
 
     def __init__(self, run: Run, runtime: Runtime, sessions: LiveSessions) -> None:
         self._run = run
@@ -105,12 +109,12 @@ class Dispatcher:
                 self._writers[due.endpoint_id] = asyncio.create_task(self._write_all(due.endpoint_id))
 
     async def idle(self) -> None:
-        """Wait until all writers have finished."""
+        """Wait until all background delivery tasks have finished."""
         while self._writers:
             await asyncio.gather(*self._writers.values())
 
     async def soon(self) -> float:
-        """Return the seconds until `step` may have work, capped at the sweep interval."""
+        """Return the number of seconds to wait before calling `step` again, at most the sweep interval."""
         now = self._runtime.elapsed_us()
         next_at = min(self._not_before.values(), default=now + SWEEP_US)
         next_due = await self._run(lambda tx: tx.one("next_due").value)
@@ -121,12 +125,12 @@ class Dispatcher:
         return max(0.001, min(SWEEP_US, next_at - now) / 1e6)
 
     def forget(self, endpoint_id: str) -> None:
-        """Clear an endpoint's cached check and backoff, so that it is rechecked immediately."""
+        """Clear an endpoint's cached liveness check and backoff, to have it rechecked immediately."""
         self._checked.pop(endpoint_id, None)
         self._not_before.pop(endpoint_id, None)
 
     async def _acknowledge_taken(self) -> None:
-        """Acknowledge the wakes that appear in their session's transcript."""
+        """Acknowledge each wake that appears in the transcript of the agent session it was sent to."""
         waiting: dict[str, list[str]] = {}
         for wake in await self._run(lambda tx: tx.all("awaiting")):
             waiting.setdefault(wake.endpoint_id, []).append(wake.message_id)
@@ -139,7 +143,7 @@ class Dispatcher:
                 await self._run(deliveries.acknowledge, ack)
 
     def record_hook_event(self, endpoint_id: str, hook_event: str) -> None:
-        """Record a hook event for an endpoint."""
+        """Note whether a hook event shows the agent asking for permission, and recheck its endpoint soon."""
         self._blocked.pop(endpoint_id, None)
         if hook_event == "permission":
             self._blocked[endpoint_id] = self._runtime.elapsed_us()
@@ -148,14 +152,18 @@ class Dispatcher:
     def _was_just_blocked(self, row: EndpointRow) -> bool:
         """Return True if a hook recently reported that the agent is asking its user a question.
 
-        No hook fires when the question is dismissed, so the report expires and the screen check takes over.
+        No hook fires when the user dismisses the question. The report therefore counts only for a short time,
+        after which an open question is detected from the terminal's screen.
         """
         at = self._blocked.get(row.endpoint_id)
         typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None
         return typed_into and at is not None and self._runtime.elapsed_us() - at < BLOCKED_US
 
     async def refresh(self, repo: str | None = None, age_us: int = FRESH_US) -> None:
-        """Recheck the liveness of all endpoints, or those of `repo`, unless checked within `age_us`."""
+        """Recheck the liveness of all endpoints, or only of the endpoints that serve `repo`.
+
+        An endpoint that was checked within the last `age_us` microseconds is skipped.
+        """
         await (self._sessions.scan_briefly(age_us) if age_us else self._sessions.scan(0))
         now = self._runtime.elapsed_us()
         rows = [
@@ -207,7 +215,7 @@ class Dispatcher:
         return HookEndpoint(row) if row.kind == "hook" else FileEndpoint(row)
 
     async def _write_all(self, endpoint_id: str) -> None:
-        """Write an endpoint's wakes in order until one has to wait."""
+        """Deliver an endpoint's wakes in order, stopping at the first wake that has to wait."""
         try:
             while await self._write_one(endpoint_id):
                 pass
@@ -222,7 +230,10 @@ class Dispatcher:
             self.on_writer_done()
 
     async def _write_one(self, endpoint_id: str) -> bool:
-        """Try to write an endpoint's next wake, and return True if another may follow immediately."""
+        """Try to deliver an endpoint's next wake.
+
+        Return True if the following wake can be tried immediately.
+        """
         row, head = await self._run(_next, endpoint_id)
         if row is None or head is None:
             return False
@@ -267,9 +278,10 @@ class Dispatcher:
         return True
 
     async def _watch_clock(self) -> None:
-        """Shift open deadlines if the wall clock has jumped relative to the monotonic clock.
+        """Adjust pending deadlines if the wall clock has jumped relative to the monotonic clock.
 
-        This keeps a clock change or system sleep from costing a wake an attempt.
+        Otherwise a clock change or system sleep could make a deadline expire early and use up a delivery
+        attempt.
         """
         offset = self._runtime.now_us() - self._runtime.elapsed_us()
         jump = 0 if self._clock_offset is None else offset - self._clock_offset
@@ -281,7 +293,10 @@ class Dispatcher:
 
 
 async def _ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> str | None:
-    """Return why the endpoint cannot be written to, or None. An exception affects only this endpoint."""
+    """Return why a wake cannot be written to the endpoint now, or None if it can.
+
+    An exception from the endpoint is returned as a reason, so that other endpoints are unaffected.
+    """
     try:
         return await endpoint.ready(message)
     except Exception as error:
@@ -289,7 +304,10 @@ async def _ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> s
 
 
 def _error_reason(error: Exception, row: EndpointRow) -> str:
-    """Convert an endpoint's unexpected exception to a reason, logging it unless tmux is missing."""
+    """Convert an endpoint's unexpected exception to a reason code for the delayed or failed wake.
+
+    The exception is logged, unless it only means that tmux is not installed.
+    """
     if isinstance(error, FileNotFoundError) and error.filename == "tmux":
         return "tmux_missing"
     log.error("unexpected error on endpoint %s; will retry", row.name, exc_info=error)

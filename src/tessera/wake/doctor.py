@@ -116,7 +116,10 @@ def _is_ignored(wake: dict[str, Any], status: str, now_ms: int) -> bool:
 
 
 def _codex() -> Iterator[Finding]:
-    """Check for Codex servers with an unknown protocol, whose sessions would otherwise go unreported."""
+    """Check for Codex servers that use an unknown protocol.
+
+    The sessions of such a server cannot be discovered, so no other check would report them.
+    """
     for home in homes_of(codex.PROGRAM, codex, os.environ):
         if problem := codex.diagnose(home):
             yield Finding("sessions", False, problem)

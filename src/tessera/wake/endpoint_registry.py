@@ -19,7 +19,11 @@ from tessera.wake.store import Transaction
 
 
 def register(tx: Transaction, request: Register) -> dict[str, Any]:
-    """Register an endpoint, replacing a stale one with the same name, or a live one if `replace` is set."""
+    """Register an endpoint.
+
+    A stale endpoint with the same name is replaced. A live endpoint with that name is replaced only if
+    `request.replace` is set.
+    """
     target = json_text(request.target)
     if len(target.encode()) > TARGET_BYTES_MAX:
         raise InvalidRequest(f"the target is larger than {TARGET_BYTES_MAX} bytes", field="target")
@@ -65,13 +69,13 @@ def register(tx: Transaction, request: Register) -> dict[str, Any]:
 
 
 def add(tx: Transaction, row: EndpointRow) -> None:
-    """Store a new endpoint and its event."""
+    """Store a new endpoint and record an `endpoint_registered` event."""
     tx.save("add_endpoint", row)
     tx.event("endpoint_registered", None, row.endpoint_id)
 
 
 def change(tx: Transaction, before: EndpointRow, state: str, reason: str | None) -> EndpointRow:
-    """Store an endpoint's state transition and its event."""
+    """Store an endpoint's new state and record the change in the event log."""
     (event,) = states.ENDPOINT[before.state, state]
     away = None if state == states.LIVE else before.away_since or tx.now
     after = replace(
@@ -90,7 +94,7 @@ def set_liveness(tx: Transaction, endpoint_id: str, state: str, reason: str | No
 
 
 def resumed(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
-    """Mark an endpoint as live after its resume token's holder reconnects."""
+    """Mark an endpoint as live when its process reconnects. `token` must be the endpoint's resume token."""
     row = _authenticate(tx, endpoint_id, token)
     return row if row.state == states.LIVE else change(tx, row, states.LIVE, None)
 
@@ -109,7 +113,7 @@ def heartbeat(tx: Transaction, request: Heartbeat) -> dict[str, Any]:
 
 
 def detach(tx: Transaction, request: Detach) -> dict[str, Any]:
-    """End an endpoint, keeping its wakes."""
+    """Mark an endpoint as detached. The wakes assigned to it are kept."""
     row = endpoint(tx, request.endpoint_id)
     if request.resume_token is not None:
         _check_token(row, request.resume_token)
@@ -120,7 +124,10 @@ def detach(tx: Transaction, request: Detach) -> dict[str, Any]:
 
 
 def all_stale(tx: Transaction) -> None:
-    """Mark all live pty endpoints as stale at start-up, until their wrappers reconnect."""
+    """Mark all live pty endpoints as stale when the service starts.
+
+    Each endpoint becomes live again when its `wake run` process reconnects.
+    """
     for row in [row for row in tx.all("open_endpoints") if row.kind == "pty" and row.state == states.LIVE]:
         change(tx, row, states.STALE, "service_restarted")
 
@@ -136,8 +143,10 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
 
 
 def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:
-    """List matching endpoints. A query for a repository's live endpoints returns only those a send would
-    use.
+    """List the endpoints that match the request's filters.
+
+    If the request asks for a repository's live endpoints, the result has only the endpoints that `send` would
+    choose from.
     """
     if request.live and request.repo is not None and request.endpoint_id is None:
         return {"endpoints": [_to_json(tx, row) for row in serving(tx, request.repo)]}

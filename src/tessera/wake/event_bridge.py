@@ -1,7 +1,8 @@
-"""The bridge from a store's event log to wakes. Each event sends one wake per matching rule.
+"""The bridge that turns a task store's events into wakes. Each event sends one wake per matching rule.
 
-The bridge accesses the store only through callbacks. It saves its cursor and any unsent wakes in a file, and
-idempotency keys make a crash between sending and saving harmless.
+The bridge accesses the store only through callbacks. It saves its position in the event log, and any unsent
+wakes, in a file. After a crash between sending and saving, the wakes are sent again and their idempotency
+keys prevent duplicates.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class Event(Protocol):
 
 
 class Rule(Struct, frozen=True, forbid_unknown_fields=True):
-    """A rule that selects events and defines the repository to wake and the text to send."""
+    """A bridge rule: which events to match, which repository's agent to wake, and what text to send."""
 
     name: Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9_.-]{0,63}$")]
     wake: Annotated[str, Meta(min_length=1, max_length=200)]
@@ -125,7 +126,10 @@ def render(rule: Rule, event: str, queue: str, task_id: str, seq: int) -> str:
 
 
 class Bridge:
-    """A bridge for one store. `read(after, limit)` returns events and `kind_of(task_id)` a task's kind."""
+    """Turns the events of one task store into wakes.
+
+    `read(after, limit)` must return the store's events, and `kind_of(task_id)` must return a task's kind.
+    """
 
     def __init__(
         self,
@@ -142,8 +146,9 @@ class Bridge:
         self._logged: set[str] = set()  # Keys of the wakes whose error was already logged.
 
     def begin(self, *, at_start: bool) -> None:
-        """Initialize the cursor on the first run: before the first event if `at_start`, else after the
-        last.
+        """Choose where to start reading the event log, unless an earlier run saved a position.
+
+        Reading starts at the first event if `at_start` is set, and otherwise after the latest event.
         """
         if self._state.after is not None:
             return
@@ -213,10 +218,10 @@ class Bridge:
         return True
 
     def _identity(self) -> str:
-        """Identify the store by a hash of its first event.
+        """Return an id for the store, computed as a hash of the store's first event.
 
-        The hashed text must never change, because the state file's name and the idempotency keys depend on
-        it.
+        The format of the hashed text must never change, because the id is part of the state file's name and
+        of the idempotency keys.
         """
         events = self._read(0, 1)
         if not events:

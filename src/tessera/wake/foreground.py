@@ -1,8 +1,8 @@
 """Detection of the program that reads a terminal's input, to decide whether typing a wake is safe.
 
-The screen alone cannot distinguish an agent's prompt from a shell behind `ssh` or a quoted line in an editor.
-This module inspects the terminal's foreground processes, and those of any nested terminal that they opened,
-as `script` does.
+On the screen, a shell behind `ssh` or a quoted line in an editor can look like an agent's prompt. This module
+therefore inspects the terminal's foreground processes. If those processes opened a nested terminal, as
+`script` does, it is inspected too.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def why_not(terminal: str, *, allow_shell: bool = False) -> str | None:
 
 
 def _reasons(table: dict[int, Process], terminal: str) -> Iterator[str]:
-    """Yield a reason for each program that makes typing unsafe in this terminal or a nested one."""
+    """Yield a reason for each program that makes typing unsafe, in this terminal or a nested terminal."""
     mode = discipline(terminal)
     if mode.cooked and not mode.echoes:
         yield PASSWORD
@@ -125,7 +125,7 @@ def _ancestors(table: dict[int, Process], process: Process) -> Iterator[Process]
 
 
 def _is_agent(process: Process) -> bool:
-    """Return True for a known agent, or an interpreter running one, such as `node /usr/bin/codex`."""
+    """Return True if a process is a known agent program, even one run as `node /usr/bin/codex`."""
     return process.name in _AGENTS or any(
         os.path.basename(arg) in _AGENTS for arg in command_line(process.pid)[1:2]
     )
@@ -134,8 +134,8 @@ def _is_agent(process: Process) -> bool:
 def _reads(table: dict[int, Process], process: Process, agents: set[int], reason: str) -> bool:
     """Return True if a foreground process reads keyboard input.
 
-    An agent's servers and hooks are also in the foreground but read from a pipe. A pager reads the keyboard
-    even when its stdin is a pipe.
+    Being in the foreground is not enough: an agent's servers and hooks run there too, but read from a pipe. A
+    pager, however, reads the keyboard even when its stdin is a pipe.
     """
     known = holds_terminal(process.pid, *((0, 1, 2) if reason == EDITOR else (0,)))
     if known is not None:

@@ -1,8 +1,10 @@
-"""A reader for gita's registry, `repos.csv`, which defines the valid repository names.
+"""A reader for `repos.csv`, the registry of gita, a tool that manages several git repositories.
+
+The registry defines the valid repository names.
 
 A name is the exact text of the second column, without case folding or trimming. gita rewrites the file in
-place, so a read can be incomplete. Such a read is retried, and if that fails the last good copy is used and
-marked as stale.
+place, so a read can be incomplete. An incomplete read is retried. If the retries also fail, the last good
+copy is used and marked as stale.
 
 As of gita 0.16, the file is in `$GITA_PROJECT_HOME/gita`, `$XDG_CONFIG_HOME/gita` or `~/.config/gita`, in
 that order of precedence.
@@ -80,7 +82,7 @@ class Registry:
             )
 
     def hint(self, name: str) -> str:
-        """Return the message for an unknown name, including how to register it."""
+        """Return the error message for an unknown repository, with instructions for registering it."""
         return (
             f"gita's registry {self.path} has no repository {name!r}: add it with `gita add PATH`, "
             "which names it after its directory"
@@ -143,11 +145,13 @@ def user_registry() -> Registry:
 
 
 def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
-    """Parse `repos.csv` into a mapping from name to paths.
+    """Parse `repos.csv` and return the repository paths, keyed by repository name.
 
-    Raises `_Torn` for invalid text or CSV, and for a `young` (just written) file that is empty or lacks a
-    final newline. An older file may lack the newline, as some editors leave it, if its last row has as many
-    columns as the first.
+    Raises `_Torn` if the content looks partly written: it is not valid text or CSV, or its end is missing.
+
+    Set `young` if the file was just written. A young file must be non-empty and end with a newline. An older
+    file may lack the final newline, because some editors omit it, but its last row must then have as many
+    columns as its first row.
     """
     if len(content) > REGISTRY_BYTES_MAX or (young and not content.endswith(b"\n")):
         raise _Torn

@@ -27,7 +27,7 @@ EVENTS: Final = {
 def report_hook(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> list[str]:
-    """Report a hook's payload to the service and return the ids of the wakes that it acknowledged."""
+    """Report an agent's hook event to the service, and return the ids of the wakes it acknowledged."""
     event = EVENTS.get(str(payload.get("hook_event_name")))
     if event is None:
         return []
@@ -73,7 +73,10 @@ def _report_by_session(
 def own_endpoint(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> str | None:
-    """Return the endpoint of this hook's agent: its `wake run` wrapper, tmux pane or session."""
+    """Return the id of the endpoint for the agent that ran this hook, or None.
+
+    The endpoint can be the agent's `wake run` process, its tmux pane or its session.
+    """
     if wrapper_id := environ.get(ENDPOINT_VARIABLE):
         return wrapper_id
     socket, _, rest = environ.get("TMUX", "").partition(",")

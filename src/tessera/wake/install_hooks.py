@@ -41,7 +41,10 @@ def installed(settings: dict[str, Any], harness: str) -> dict[str, Any]:
 
 
 def removed(settings: dict[str, Any]) -> dict[str, Any]:
-    """Return a copy of the settings without the wake hooks and any containers that they leave empty."""
+    """Return a copy of the settings without the wake hooks.
+
+    Lists and objects that become empty are removed too.
+    """
     after = copy.deepcopy(settings)
     hooks = after.get("hooks", {})
     if not isinstance(hooks, dict) or not all(isinstance(groups, list) for groups in hooks.values()):

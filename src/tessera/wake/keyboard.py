@@ -53,10 +53,11 @@ class Ended:
 
 
 class Keyboard:
-    """The input side of one terminal.
+    """Controls the input of one terminal, so that the user's keystrokes never mix with a wake being typed.
 
-    `front` returns why the foreground processes make typing unsafe, `discipline` returns the terminal's mode,
-    and `behind` returns True if the application has output that the display has not processed.
+    Three callbacks describe the terminal. `front` returns why the foreground processes make typing unsafe, or
+    None. `discipline` returns the terminal's mode. `behind` returns True if the application has output that
+    `display` has not processed yet.
     """
 
     def __init__(
@@ -115,10 +116,10 @@ class Keyboard:
         return screen_analysis.why_not(screen, self._style)
 
     def begin(self, message_id: str, lease_id: str, text: str, within_ms: int, now_us: int) -> Ended | None:
-        """Start typing a wake, or return the outcome immediately if it should not be typed.
+        """Start typing a wake and return None, or return the outcome if the wake should not be typed.
 
-        Text that was already submitted is not typed again, because the service resends it if it missed the
-        result. A redelivery has different text and is typed.
+        The service repeats a request if it missed the result, so text that was already submitted is not typed
+        again. A deliberate redelivery is labelled as a repeat, so its text differs and it is typed.
         """
         if self._written.get(message_id) == text:
             return Ended(lease_id, states.WRITTEN)
@@ -130,9 +131,10 @@ class Keyboard:
         return None
 
     def step(self, now_us: int, *, flushed: bool) -> bytes | Ended | None:
-        """Advance the current wake, returning bytes to write, the outcome, or None to wait.
+        """Take the next step in typing the current wake.
 
-        `flushed` is True if all earlier bytes have been written.
+        Returns the bytes to write, the outcome if typing has ended, or None to wait. `flushed` is True if all
+        earlier bytes have been written.
         """
         injection = self.injection
         if injection is None:

@@ -1,4 +1,7 @@
-"""Sanitizing and framing of wake text, so that it cannot act as keystrokes or as an agent command."""
+"""Sanitizing of a wake's text, and framing it between a header line and a closing line.
+
+Both keep the text from acting as keystrokes or as an agent command.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ END_OF_LINE: Final = "\u23ce"  # Replaces a newline where only one line can be w
 
 
 def sanitise(text: str) -> str:
-    """Make every character of a text visible and inert.
+    """Replace control and invisible characters with visible ones that have no effect on a terminal.
 
     Line endings become LF, tabs become four spaces, control characters become Unicode control pictures, and
     bidirectional or invisible characters become `\\u{…}`. The result never contains ESC, CR, NUL, C1 or DEL.
@@ -34,20 +37,20 @@ def _escape(char: str) -> str:
 
 
 def head(message_id: str) -> str:
-    """Return the opening of a framed wake, by which it is recognized on screens and in prompts."""
+    """Return the start of a wake's text, which identifies the wake on screens and in prompts."""
     return f"[Tessera wake {message_id}"
 
 
 def end(message_id: str) -> str:
-    """Return the closing line of a framed wake."""
+    """Return the last line of a wake's text, which tells the agent how to acknowledge the wake."""
     return f"[end of {message_id}; acknowledge once: tessera wake ack {message_id}]"
 
 
 def frame(message_id: str, sender: str, body: str, *, delivery: int = 1, repeat: bool = False) -> str:
-    """Return the text to deliver for a wake.
+    """Return the text to deliver for a wake: a header line, the body and a closing line.
 
-    It starts with `[` and ends with `]`, so that no application treats it as a command, file or completion. A
-    repeat delivery is labelled as such and omits the body.
+    The text starts with `[` and ends with `]`, so that no application treats it as a command, file or
+    completion. A repeat delivery is labelled as a repeat and omits the body.
     """
     label = f", delivery {delivery}: a repeat of the same message" if repeat else ""
     content = f"The text is in the first delivery, and in: tessera wake show {message_id}" if repeat else body
@@ -55,7 +58,7 @@ def frame(message_id: str, sender: str, body: str, *, delivery: int = 1, repeat:
 
 
 def one_line(text: str) -> str:
-    """Join a framed wake into one line, for applications that submit on every newline."""
+    """Join a wake's text into one line, for applications that submit their input on every newline."""
     return text.replace("\n", f" {END_OF_LINE} ")
 
 
@@ -63,5 +66,5 @@ _MENTIONED: Final = re.compile(r"\[Tessera wake (m_[0-9a-f]{16})\b")
 
 
 def mentioned(text: str) -> list[str]:
-    """Return the unique ids of the framed wakes in a text, in order."""
+    """Return the ids of the wakes whose header appears in `text`, in order and without duplicates."""
     return list(dict.fromkeys(_MENTIONED.findall(text)))

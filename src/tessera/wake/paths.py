@@ -15,7 +15,10 @@ LOCK = "wake.lock"
 
 
 def run_directory(environ: Mapping[str, str] = os.environ) -> Path:
-    """Return the socket's directory: TESSERA_WAKE_HOME, or one under XDG_RUNTIME_DIR or the state home."""
+    """Return the directory of the service's socket.
+
+    This is TESSERA_WAKE_HOME if set, or else a subdirectory of XDG_RUNTIME_DIR, or else of XDG_STATE_HOME.
+    """
     if home := environ.get("TESSERA_WAKE_HOME"):
         return Path(home)
     if runtime := environ.get("XDG_RUNTIME_DIR"):

@@ -11,7 +11,7 @@ from tessera.wake.processes import PROC, ps
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process and its relation to its controlling terminal."""
+    """A process, with its controlling terminal and that terminal's foreground process group."""
 
     pid: int
     parent: int
@@ -22,7 +22,7 @@ class Process:
 
 
 def all_processes() -> dict[int, Process]:
-    """Return all processes on this machine, by PID."""
+    """Return all processes on this machine, keyed by PID."""
     if not PROC.exists():
         return _from_ps()
     table = {}
@@ -61,7 +61,7 @@ def command_line(pid: int) -> list[str]:
 
 
 def holds_terminal(pid: int, *descriptors: int) -> bool | None:
-    """Return True if any of these file descriptors of a process is a terminal, or None if unknown."""
+    """Return True if a process has a terminal open on any of `descriptors`, or None if unknown."""
     if not PROC.exists():
         return None
     files = (Path(f"/proc/{pid}/fd/{descriptor}") for descriptor in descriptors)

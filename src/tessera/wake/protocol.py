@@ -77,7 +77,7 @@ class Register(Request, frozen=True):
 
 
 class Attach(Request, frozen=True):
-    """A request to keep this connection open for delivering wakes to a pty endpoint."""
+    """A request from `wake run` to keep this connection open, so that the service can send wakes over it."""
 
     endpoint_id: Key
     resume_token: Key
@@ -94,8 +94,8 @@ class Heartbeat(Request, frozen=True):
 class HookActivity(Request, frozen=True, rename={"hook_event": "event"}):
     """A report of an agent's hook event.
 
-    The session is identified by `endpoint_id`, or by `program`, `session_id` and its configuration directory,
-    `home`.
+    The agent's session is identified either by `endpoint_id` alone, or by `program`, `session_id` and `home`.
+    `home` is the program's configuration directory.
     """
 
     hook_event: HookEvent
@@ -107,7 +107,10 @@ class HookActivity(Request, frozen=True, rename={"hook_event": "event"}):
 
 
 class Detach(Request, frozen=True):
-    """A request to end an endpoint. The token is optional, because the client is the same local user."""
+    """A request to end an endpoint.
+
+    `resume_token` is optional, because the service only accepts clients that run as the same user.
+    """
 
     endpoint_id: Key
     resume_token: Key | None = None
@@ -129,8 +132,8 @@ class Sessions(Request, frozen=True):
 class Send(Request, frozen=True):
     """A request to send a wake.
 
-    With `dry_run`, the service responds as usual but stores nothing. The client must then list the dry-run
-    capability in `require`, because an older service would ignore the field and send the wake.
+    With `dry_run`, the service responds as usual but stores nothing. An older service would ignore `dry_run`
+    and send the wake. To prevent that, the client must also list the dry-run capability in `require`.
     """
 
     client_id: Key
@@ -146,7 +149,7 @@ class Send(Request, frozen=True):
 
 
 class GetMessage(Request, frozen=True):
-    """A request for one wake's receipt, by id or by idempotency key."""
+    """A request for one wake's status, selected by id or by idempotency key."""
 
     message_id: Key | None = None
     client_id: Key | None = None
@@ -155,7 +158,7 @@ class GetMessage(Request, frozen=True):
 
 
 class History(Request, frozen=True):
-    """A request for a page of receipts."""
+    """A request for one page of the list of wakes, with the status of each."""
 
     after: Annotated[int, Meta(ge=0)] | None = None
     before: Annotated[int, Meta(ge=0)] | None = None
@@ -180,7 +183,7 @@ class Ack(Request, frozen=True):
 
 
 class Retry(Request, frozen=True):
-    """A request to retry a failed wake or move a pending one to another endpoint."""
+    """A request to retry a failed wake, or to move a pending wake to another endpoint."""
 
     message_id: Key
     endpoint_id: Key | None = None

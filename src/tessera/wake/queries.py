@@ -20,7 +20,7 @@ _HIDDEN = ("lease_id", "ack_mode", "ack_timeout_ms", "body", "metadata", "ack_la
 
 
 def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
-    """Convert a wake to the receipt sent to clients."""
+    """Convert a wake's row to a receipt, the JSON object that describes the wake to clients."""
     fields = {name: value for name, value in msgspec.structs.asdict(row).items() if name not in _HIDDEN}
     fields |= {
         "metadata": msgspec.json.decode(row.metadata),
@@ -32,7 +32,10 @@ def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any
 
 
 def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
-    """Return why a wake is waiting. An ended endpoint takes precedence over the stored reason."""
+    """Return why a wake is waiting.
+
+    If a pending wake's endpoint has ended, report that instead of the stored reason.
+    """
     if row.state == states.PENDING:
         endpoint: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
         if endpoint.state in states.ENDED:
@@ -41,7 +44,10 @@ def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
 
 
 def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
-    """Return a wake's receipt and attempts, by id or by client and idempotency key."""
+    """Return a wake's status and delivery attempts.
+
+    The wake is selected by id, or by client and idempotency key.
+    """
     if request.message_id is not None:
         row = tx.one("message", message_id=request.message_id)
     elif request.client_id is not None and request.idempotency_key is not None:
@@ -58,7 +64,10 @@ def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
 
 
 def history(tx: Transaction, request: History) -> dict[str, Any]:
-    """Return a page of receipts, truncated to fit in one response. `next` is the next page's cursor."""
+    """Return a page of wakes, shortened if necessary to fit in one response.
+
+    `next` is the next page's cursor.
+    """
     ascending = request.order == "asc"
     rows = tx.all(
         "history_up" if ascending else "history_down",

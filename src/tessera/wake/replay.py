@@ -1,4 +1,7 @@
-"""Replay of captured wakes. Idempotency keys derived from the originals make repeating a replay safe."""
+"""Resending of the wakes in a capture file.
+
+Each idempotency key is derived from the original wake, so replaying a file twice creates no duplicates.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,8 @@ class Replayed:
 def lines_until_now(file: IO[bytes]) -> Iterator[bytes]:
     """Yield the lines that a file contains now, ignoring any appended later.
 
-    The service appends replayed wakes to its own capture file, and those must not be replayed in turn.
+    The service appends each replayed wake to its capture file. If that file is the one being replayed,
+    reading the new lines would replay those wakes again.
     """
     status = os.fstat(file.fileno())
     remaining = status.st_size if stat.S_ISREG(status.st_mode) else None
@@ -40,9 +44,9 @@ def lines_until_now(file: IO[bytes]) -> Iterator[bytes]:
 
 
 def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> Iterator[Replayed]:
-    """Send each captured line and yield its result. With `dry_run`, yield the result without sending.
+    """Send the wake on each line of a capture file, and yield the results. With `dry_run`, nothing is sent.
 
-    A rejected line does not stop the replay, but an unreachable service does.
+    The replay continues after a rejected line, but stops if the service is unreachable.
     """
     originals: dict[str, str] = {}
     would_send: set[str] = set()
@@ -71,7 +75,11 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
 
 
 def _dry_run(client: Client, fields: dict[str, Any]) -> dict[str, Any]:
-    """Run a send as a dry run, requiring the capability so that an older service cannot send it for real."""
+    """Ask the service what a send would do, without storing the wake.
+
+    The request requires the dry-run capability, so an older service rejects it instead of really sending the
+    wake.
+    """
     try:
         return client.call("send", **fields, dry_run=True, require=[DRY_RUN])
     except MissingCapability as error:

@@ -1,4 +1,4 @@
-"""Row types of the message store's statements, with fields in column order.
+"""Row types for the results of the message store's SQL statements, with fields in column order.
 
 Times are Unix time in milliseconds, as in the protocol. States are defined in `states.py`.
 """

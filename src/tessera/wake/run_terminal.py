@@ -33,7 +33,7 @@ ENDPOINT_VARIABLE: Final = "TESSERA_WAKE_ENDPOINT"
 
 
 class ServiceConnection:
-    """The wrapper's connection to the service, which reconnects automatically."""
+    """The connection from a `wake run` process to the wake service. It reconnects automatically."""
 
     def __init__(self, client: Client, fields: dict[str, Any], runtime: Runtime) -> None:
         self._client, self._fields, self._runtime = client, fields, runtime
@@ -271,10 +271,10 @@ class Wrapper:
 
 
 def _reset_signals() -> None:
-    """Restore the default action of ignored signals in the child, as in a new terminal.
+    """Restore the default action of ignored signals in the child process, as in a new terminal.
 
-    `nohup` or a shell's `&` applies only to the wrapper. The command must still respond to the wrapper's
-    SIGHUP and the user's Ctrl-C.
+    Starting `wake run` with `nohup` or a shell's `&` makes it ignore some signals, and the child would
+    inherit that. The child must still respond to SIGHUP from `wake run` and to the user's Ctrl-C.
     """
     for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
         if signal.getsignal(number) is signal.SIG_IGN:
@@ -297,7 +297,7 @@ def _raw_terminal() -> Iterator[None]:
 
 @contextlib.contextmanager
 def _signals(pid: int, master: int) -> Iterator[None]:
-    """Forward window size changes to the command, and send it SIGHUP on SIGTERM or SIGHUP.
+    """Forward window size changes to the command, and send it SIGHUP if this process gets SIGTERM or SIGHUP.
 
     Under `nohup`, SIGHUP stays ignored.
     """

@@ -167,7 +167,10 @@ class Service:
         return response
 
     async def _endpoint_of_session(self, request: protocol.HookActivity) -> str:
-        """Return the endpoint of a hook's session, rescanning in case the session has just started."""
+        """Return the endpoint id of the agent session that a hook reported.
+
+        If the session is unknown, sessions are scanned again, because it may have just started.
+        """
         if request.program is None or request.session_id is None:
             raise InvalidRequest("specify endpoint_id, or program and session_id", field="endpoint_id")
         if request.home is not None:

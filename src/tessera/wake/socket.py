@@ -68,7 +68,10 @@ def _activated_socket() -> Listener | None:
 
 
 def _bind(directory: Path) -> Listener:
-    """Listen under a temporary name and rename it, so that the path accepts connections once it exists."""
+    """Create the listening socket under a temporary name, and then rename it to its final path.
+
+    A client that sees the final path can therefore always connect.
+    """
     path = directory / SOCKET
     with suppress(FileNotFoundError):
         if not stat.S_ISSOCK(path.lstat().st_mode):

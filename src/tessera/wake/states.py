@@ -77,7 +77,7 @@ OUTCOMES: Final = (WRITTEN, NOT_READY, STAGED, LOST)
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The outcome of a write, with the reason if it is not `written`."""
+    """The outcome of writing a wake to an endpoint, with a reason if the outcome is not `written`."""
 
     outcome: str
     reason: str | None = None

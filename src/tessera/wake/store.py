@@ -26,7 +26,10 @@ T = TypeVar("T")
 
 
 class Transaction:
-    """A transaction with a fixed `now` that runs named statements. Reads must precede writes."""
+    """A transaction that runs SQL statements by name. All reads must come before the first write.
+
+    `now` is the time at which the transaction started, in milliseconds.
+    """
 
     __slots__ = ("_prepared", "has_events", "now", "runtime", "wrote")
 
@@ -129,7 +132,10 @@ class Store:
         self._connection.close()
 
     def _initialize(self) -> None:
-        """Create the schema in a new file. Raise `Storage` for a foreign database or a newer schema."""
+        """Create the schema if the database is new.
+
+        Raises `Storage` if the database is not a wake message store, or was written by a newer version.
+        """
         connection = self._connection
         connection.execute("begin immediate")
         try:

@@ -18,7 +18,11 @@ def retry_delay_ms(attempts: int) -> int:
 
 
 def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Mark a wake as deferred without counting an attempt. Waiting for a user or a turn never times out."""
+    """Record why a wake has to wait, without counting an attempt.
+
+    If the wake is waiting for the user, or for the agent to finish its current work, the wait never times
+    out.
+    """
     since = None if reason in states.HUMAN else row.deferred_since or now
     if (row.deferred_reason, row.deferred_since) == (reason, since):
         return row
@@ -31,7 +35,10 @@ def deferred_too_long(row: MessageRow, now: int) -> bool:
 
 
 def claimed(row: MessageRow, now: int, lease_id: str) -> MessageRow:
-    """Lease a wake and count an attempt, before anything is written."""
+    """Lease a wake for delivery and count the attempt.
+
+    This happens before any text is written to the endpoint.
+    """
     return replace(
         row,
         attempt_count=row.attempt_count + 1,
@@ -45,7 +52,10 @@ def claimed(row: MessageRow, now: int, lease_id: str) -> MessageRow:
 
 
 def put_back(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Release a lease and uncount its attempt, because nothing was written."""
+    """Release a wake's lease and take back the counted attempt.
+
+    Use this when no text reached the endpoint.
+    """
     released = replace(
         row,
         lease_id=None,
@@ -138,7 +148,7 @@ def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
 
 
 def may_rebind_from(endpoint: EndpointRow | None, now: int, ttl_ms: int) -> bool:
-    """Return True if wakes may move off an endpoint because it has ended or been stale for too long."""
+    """Return True if an endpoint has ended or been stale for over `ttl_ms`, so that its wakes may move."""
     if endpoint is None or endpoint.state in states.ENDED:
         return True
     away = endpoint.away_since

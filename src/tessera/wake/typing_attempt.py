@@ -36,8 +36,9 @@ class Snapshot:
 class TypingAttempt:
     """One attempt to type and submit a wake.
 
-    Enter has worked once the wake leaves the input box. A program may treat an Enter soon after a paste as
-    part of the paste, so Enter is repeated with increasing delays while the box contains only the wake.
+    The wake counts as submitted once it disappears from the input box. A program may treat an Enter soon
+    after a paste as part of the paste. Enter is therefore repeated, with increasing delays, while the box
+    contains only the wake.
     """
 
     def __init__(
@@ -83,8 +84,9 @@ class TypingAttempt:
         return Result(states.STAGED, "draft_before_wake" if presence == "mixed" else "composer_not_proven")
 
     def wait_us(self, now_us: int) -> int:
-        """Return how long to sleep after `WAIT`: briefly just after a paste, and never past the next
-        Enter.
+        """Return how many microseconds to sleep after a `WAIT` action.
+
+        The sleep is shorter just after a paste, and it ends by the time the first Enter is due.
         """
         if self._entered_us is None and self._proven_us is not None:
             return max(0, min(POLL_US, self._proven_us + self._pause_us - now_us))

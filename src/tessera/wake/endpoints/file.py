@@ -23,7 +23,7 @@ class FileTarget(msgspec.Struct, frozen=True):
 
 
 class FileEndpoint:
-    """An endpoint that appends each framed wake to a file and syncs it."""
+    """An endpoint that appends the text of each wake to a file and syncs the file."""
 
     def __init__(self, row: EndpointRow) -> None:
         self._path = Path(msgspec.json.decode(row.target, type=FileTarget).path)

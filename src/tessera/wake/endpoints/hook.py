@@ -1,7 +1,7 @@
 """Command endpoints, which pass each wake to a command such as `codex queue`.
 
-Nothing is typed, so a user's draft is never disturbed. The endpoint is live while its owner process runs. A
-wake that was queued once is never queued again.
+Nothing is typed, so a user's draft is never disturbed. The endpoint is live while the process that owns it is
+running. Once the command has accepted a wake, it is not run again for that wake.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class HookTarget(msgspec.Struct, frozen=True):
 
 
 async def owner_liveness(row: EndpointRow) -> Liveness:
-    """Report an endpoint as live if its owner process is running or it has no owner."""
+    """Report an endpoint as live if the process that owns it is running, or if no process owns it."""
     if row.owner_pid is None:
         return ALIVE
     same = await asyncio.to_thread(started, row.owner_pid) == row.owner_start
@@ -55,14 +55,17 @@ class HookEndpoint:
         return await owner_liveness(self._row)
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return None, because the agent's own queue holds the text until the agent is ready."""
+        """Return None, which means ready.
+
+        The agent's own queue holds the text until the agent can read it.
+        """
         return None
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Run the command, treating exit code 0 as written.
+        """Run the command for a wake. Exit code 0 means that the wake was written.
 
-        If an earlier attempt already queued the wake, skip the command and wait for the acknowledgement
-        again.
+        If an earlier attempt already queued the wake, the command is skipped and the service waits for the
+        acknowledgement again.
         """
         message = delivery.message
         if delivery.typed_before and delivery.written_before:

@@ -23,16 +23,15 @@ ALIVE = Liveness(states.LIVE)
 
 
 class Gate(Protocol):
-    """The lease check that a writer makes before each step that affects the endpoint."""
+    """The checks that a delivery attempt makes before each step, to confirm that it still holds its lease."""
 
     async def typing(self) -> bool:
-        """Record that typing is about to start. Return False if the lease was lost and the writer must
-        stop.
-        """
+        """Record that typing is about to start. Return False if the lease was lost and delivery must stop."""
 
     async def typed(self) -> bool:
-        """Record that the text was typed. Return False if the lease was lost and Enter must not be
-        pressed.
+        """Record that the text was typed.
+
+        Return False if the lease was lost and Enter must not be pressed.
         """
 
     def late(self) -> bool:
@@ -46,7 +45,10 @@ class Endpoint(Protocol):
         """Check that the registered target still exists and has not been replaced."""
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return why the wake cannot be written now, or None. This does not count as an attempt."""
+        """Return why the wake cannot be written now, or None if it can.
+
+        Asking does not use up a delivery attempt.
+        """
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Write the wake and submit it once."""
+        """Make one attempt to write the wake to the endpoint and submit it to the agent."""

@@ -1,7 +1,7 @@
-"""Pty endpoints, the service's side of `tessera wake run`.
+"""Pseudo-terminal (pty) endpoints, which deliver wakes through a `tessera wake run` process, the wrapper.
 
-The service sends requests over the wrapper's connection. The wrapper, which sees all input and output,
-decides whether typing is safe and types the wake.
+The service sends requests over the wrapper's connection. The wrapper sees all of the terminal's input and
+output, so it decides whether typing is safe, and it types the wake.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ Send = Callable[[dict[str, Any]], Awaitable[None]]
 
 
 class WrapperConnection:
-    """The service's connection to one wrapper, which matches responses to requests by key."""
+    """The service's connection to one `wake run` process (a wrapper).
+
+    Responses are matched to requests by key.
+    """
 
     def __init__(self, send: Send) -> None:
         self._send = send
@@ -61,11 +64,14 @@ class PtyEndpoint:
         self._wrappers = wrappers
 
     async def identify(self) -> Liveness:
-        """Report the endpoint as live while the wrapper is connected."""
+        """Report the endpoint as live while its `wake run` process is connected."""
         return ALIVE if self._endpoint_id in self._wrappers else Liveness(states.STALE, "not_connected")
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Ask the wrapper why the wake cannot be typed now, and return its reason or None."""
+        """Ask the `wake run` process whether the wake can be typed now.
+
+        Return None if so, or else the reason.
+        """
         wrapper = self._wrappers.get(self._endpoint_id)
         if wrapper is None:
             return "not_connected"
@@ -78,7 +84,7 @@ class PtyEndpoint:
         return None if reason is None else str(reason)
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Send the text to the wrapper and return the outcome that it reports."""
+        """Send the wake's text to the `wake run` process for typing, and return the reported outcome."""
         wrapper = self._wrappers.get(self._endpoint_id)
         message = delivery.message
         if wrapper is None:

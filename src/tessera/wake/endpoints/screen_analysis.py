@@ -1,10 +1,10 @@
-"""Screen analysis that decides whether a wake can be typed and whether one is in the input box.
+"""Screen analysis that decides whether a wake can be typed, and whether a typed wake is in the input box.
 
 Both tmux and pty endpoints use these pure functions. They recognize an input box by these conventions:
 
-- It starts with a prompt symbol. In Claude Code a no-break space follows it, or a plain space in menus.
+- The box starts with a prompt symbol. In Claude Code a no-break space follows it, or a plain space in menus.
 - Suggested text is faint, and typed text is not.
-- An application that hides the cursor draws its own as a single reverse-video cell.
+- An application that hides the terminal's cursor draws its own cursor as a single reverse-video cell.
 
 If no input box is recognized, nothing may be typed.
 
@@ -55,7 +55,10 @@ _STYLE: Final = re.compile(r"\x1b\[([0-9;:]*)m|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """A screen cell and the relevant parts of its style. A wide character's second cell is empty."""
+    """One character cell of a terminal screen, with its faint and reverse-video attributes.
+
+    A wide character takes two cells, and the second cell is empty.
+    """
 
     char: str
     faint: bool = False
@@ -157,9 +160,11 @@ def why_not(screen: Screen, style: PromptStyle) -> str | None:
 def presence(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[str, ...]) -> Presence:
     """Determine whether a wake is in the input box.
 
-    Returns `alone`, `mixed` (with other text, or partly drawn) or `absent`. `texts` are the forms in which
-    the wake may have been typed. A long paste is also recognized if the application shows a placeholder for
-    it or its start has scrolled off screen.
+    Returns `alone` if the box contains only the wake, `mixed` if the box also contains other text or the wake
+    is partly drawn, and otherwise `absent`.
+
+    `texts` are the forms in which the wake may have been typed. A long wake is also recognized if the
+    application shows a paste placeholder instead, or if the start of the wake has scrolled off screen.
     """
     caret = _caret(screen)
     if caret is None or caret[1] >= len(screen.rows):
@@ -190,7 +195,10 @@ def presence(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[s
 
 
 def _is_placeholder_for(typed: str, texts: tuple[str, ...]) -> bool:
-    """Return True if `typed` is only a paste placeholder whose size matches one of the texts."""
+    """Return True if `typed` is only a placeholder, such as `[Pasted text …]`, for one of `texts`.
+
+    The placeholder must show that text's number of characters or lines.
+    """
     if not _PLACEHOLDER.fullmatch(typed):
         return False
     numbers = set(re.findall(r"\d+", typed.replace(",", "")))
@@ -207,7 +215,10 @@ _NO_SIDES: Final = str.maketrans("", "", _SIDES)
 
 
 def _caret(screen: Screen) -> tuple[int, int] | None:
-    """Return the position of the cursor, or of the single reverse-video cell that represents it."""
+    """Return the cursor's position.
+
+    If the cursor is hidden, look for a single reverse-video cell drawn instead.
+    """
     if screen.cursor is not None:
         return screen.cursor
     for row in reversed(range(len(screen.rows))):
@@ -218,7 +229,10 @@ def _caret(screen: Screen) -> tuple[int, int] | None:
 
 
 def _typed(screen: Screen, row: int, caret: tuple[int, int], begin: int = 0) -> str:
-    """Return the typed text in a row, excluding suggestions, even under a drawn cursor."""
+    """Return the text that was typed in a row, leaving out the application's faint suggestions.
+
+    If the application draws its cursor over a suggested character, that character is left out too.
+    """
     line = screen.rows[row]
     suggested = begin < len(line) and any(cell.faint and cell.char.strip() for cell in line[caret[0] + 1 :])
     return "".join(
@@ -233,9 +247,9 @@ def _indent(text: str) -> int:
 
 
 def _continues(screen: Screen, first: int, caret: tuple[int, int]) -> bool:
-    """Return True if the rows from a prompt down to the cursor are one multi-line input.
+    """Return True if the rows from the prompt row, `first`, down to the cursor form one multi-line input.
 
-    Each continuation row must be indented or follow a full row.
+    Each row after the first must be indented, or must follow a row that fills the screen's width.
     """
     edge = _indent(screen.text(first))
     for row in range(first + 1, caret[1] + 1):

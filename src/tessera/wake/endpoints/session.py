@@ -1,8 +1,8 @@
 """Session endpoints, which deliver through an agent program's own message channel instead of typing.
 
-A wake is handed over only while the session is idle. It therefore starts its own turn, and waits in the
-durable store instead of in a program that may exit. A wake that the session may already have is never sent
-again.
+A wake is sent only while the session is idle, so that the wake starts a new agent turn. Until then the wake
+stays in the durable store, where it cannot be lost if the program exits. A wake that the session may already
+have received is never sent again.
 
 Why: docs/decisions/wakes.md#native-channels-first
 """
@@ -21,20 +21,27 @@ from tessera.wake.states import Result
 
 
 class SessionEndpoint:
-    """An endpoint for a live session, either discovered or running inside an attached terminal."""
+    """An endpoint that sends wakes to a live agent session through the agent program's own message channel.
+
+    The session either was discovered by the service or runs inside a terminal that was attached as an
+    endpoint.
+    """
 
     def __init__(self, row: EndpointRow, session: Session | None, sessions: LiveSessions) -> None:
         self._row, self._session, self._sessions = row, session, sessions
 
     async def identify(self) -> Liveness:
-        """Report the endpoint as live while its session is found, or stale while only its process remains."""
+        """Report the endpoint as live if its session is found, or stale if only the process remains."""
         if self._session is not None:
             return ALIVE
         liveness = await owner_liveness(self._row)
         return liveness if liveness.state in states.ENDED else Liveness(states.STALE, "session_not_found")
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return why the session cannot receive a wake, or None if it is idle or its status is unknown."""
+        """Return why the session cannot receive a wake now.
+
+        Return None if the session's status is idle or unknown.
+        """
         session = await self._current()
         if session is None:
             return "session_not_found"
@@ -43,7 +50,7 @@ class SessionEndpoint:
         return {"busy": states.BUSY, "blocked": states.BLOCKED}.get(session.status)
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Hand the wake to the session, unless the session may already have it."""
+        """Send the wake to the session, unless an earlier attempt may already have delivered it."""
         message = delivery.message
         session = await self._current()
         if session is None:

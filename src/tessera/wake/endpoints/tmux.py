@@ -1,12 +1,13 @@
 """Endpoints for tmux panes.
 
-The text and the Enter are two separate guarded pastes. Enter is sent only after the screen shows nothing but
-the wake in the input box.
+A wake's text and the Enter key are sent as two separate pastes. Enter is sent only after the screen shows
+nothing but the wake in the input box.
 
-A pane is identified by its id and PID plus its server's socket, PID and start time, because pane ids restart
-with each server. The server checks the identity in the same command queue as the paste, since pasting into a
-dead pane crashes tmux 3.3a. `send-keys` is never used, because copy mode intercepts it and synchronized panes
-all receive it.
+Pane ids restart with each tmux server. A pane is therefore identified by its id and PID, together with the
+server's socket, PID and start time. The server checks this identity in the same command queue as each paste,
+because pasting into a dead pane crashes tmux 3.3a.
+
+`send-keys` is never used, because copy mode intercepts the keys and synchronized panes all receive them.
 """
 
 from __future__ import annotations
@@ -121,7 +122,7 @@ def capture(socket: str, pane: str) -> PaneSnapshot:
 
 
 def target_of(socket: str, pane: str, **options: bool) -> TmuxTarget:
-    """Return the target that identifies the pane's current process and server."""
+    """Return a `TmuxTarget` that identifies a pane by its current process and tmux server."""
     pane_id, pane_pid, server_pid, start = capture(socket, pane).ids
     return TmuxTarget(
         socket=socket, server_pid=server_pid, server_start=start, pane=pane_id, pane_pid=pane_pid, **options
@@ -129,7 +130,10 @@ def target_of(socket: str, pane: str, **options: bool) -> TmuxTarget:
 
 
 def _now_us() -> int:
-    """Return the real monotonic time. The pane's application does not follow a test's fake clock."""
+    """Return the real monotonic time in microseconds.
+
+    The runtime's clock is not used, because tests may fake it while the pane's application runs in real time.
+    """
     return int(asyncio.get_running_loop().time() * 1e6)
 
 
@@ -171,10 +175,11 @@ class TmuxEndpoint:
         return reason
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Paste the wake, verify it, press Enter and confirm that it was submitted.
+        """Paste the wake, check that it is in the input box, press Enter and confirm that it was submitted.
 
-        A retry first checks what earlier attempts left behind. A wake that is still in the input box only
-        gets an Enter, and one that may have been submitted is typed as a repeat.
+        A retry first checks what earlier attempts left behind. If the wake is still in the input box, only
+        Enter is pressed. If the wake may already have been submitted, it is typed again and labelled as a
+        repeat.
         """
         typing = False
         allowed: Action | None = None
@@ -233,7 +238,7 @@ class TmuxEndpoint:
         )
 
     def _closed(self, seen: PaneSnapshot) -> str | None:
-        """Return why the pane itself cannot accept input, or None."""
+        """Return why the pane cannot accept input, such as being dead or in copy mode, or None."""
         if seen.dead:
             return "pane_dead"
         if seen.in_mode:
@@ -273,10 +278,11 @@ class TmuxEndpoint:
         return seen
 
     async def _press(self, step: Action, text: str, seen: PaneSnapshot) -> bool:
-        """Paste the text or an Enter, and return True on success.
+        """Paste the wake's text or an Enter, depending on `step`, and return True on success.
 
-        The server pastes only if the pane is unchanged, accepts input and has its cursor where `seen` had it.
-        It checks this in the same command queue as the paste.
+        The tmux server pastes only if the pane has not been replaced and accepts input. The cursor must also
+        be where it was in the snapshot `seen`. The server checks these conditions in the same command queue
+        as the paste.
         """
         target = self._target
         buffer = self._runtime.new_id("tessera-")

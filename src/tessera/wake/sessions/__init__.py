@@ -1,1 +1,1 @@
-"""Discovery of and delivery to live agent sessions, with one module per agent program."""
+"""Finding live agent sessions and delivering wakes to them, with one module per agent program."""

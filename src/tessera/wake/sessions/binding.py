@@ -20,7 +20,10 @@ _TARGET_FIELDS = ("program", "session_id", "pid", "started", "home", "folder")
 
 
 class _Step(NamedTuple):
-    """The writes planned for one session, applied after all reads."""
+    """The database writes planned for one session.
+
+    They are applied after the transaction has done all its reads.
+    """
 
     endpoint: EndpointRow
     before: EndpointRow | None  # The stored row, or None for a new endpoint.
@@ -29,10 +32,10 @@ class _Step(NamedTuple):
 
 
 def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
-    """Assign sessions to endpoints and return the endpoint ids by session name.
+    """Assign sessions to endpoints and return the endpoint ids, keyed by session name.
 
-    A session inside an attached terminal uses that terminal's endpoint. Any other session gets its own
-    endpoint if it accepts messages, runs in a known repository and was not detached by the user.
+    A session that runs inside an attached terminal uses that terminal's endpoint. Any other session gets its
+    own endpoint if it accepts messages, runs in a known repository and was not detached by the user.
     """
     # Of several sessions in one terminal, the outermost comes first.
     found = sorted(found, key=lambda entry: len(entry.ancestry))
@@ -78,7 +81,11 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
 
 
 def _terminal(found: Found, attached: list[EndpointRow]) -> EndpointRow | None:
-    """Return the registered endpoint of the session's nearest ancestor process, or one with its name."""
+    """Return the registered endpoint of the terminal that a session runs in, or None.
+
+    The session's process and its ancestors are checked, nearest first. If none of them has an endpoint, an
+    endpoint with the same name as the session is used.
+    """
     by_process = {_process_of(row): row for row in attached}
     nearest = next((by_process[pid] for pid in found.ancestry if pid in by_process), None)
     return nearest or next((row for row in attached if row.name == found.session.name), None)
@@ -92,10 +99,11 @@ def _process_of(row: EndpointRow) -> int | None:
 
 
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
-    """Return True if the session's own channel should be used instead of the registered endpoint's.
+    """Return True if wakes for the endpoint `terminal` should go through the session's own message channel.
 
-    A command or file that the user chose is kept. The name check covers older versions, which registered
-    Codex sessions as commands under the session's name.
+    This is True for tmux and pty endpoints, and False for a command or file endpoint that the user chose. It
+    is also True for an endpoint named after the session, because older versions registered Codex sessions
+    that way, as command endpoints.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
@@ -150,9 +158,10 @@ def _step(
 
 
 def _write(tx: Transaction, step: _Step) -> None:
-    """Apply a step: end the replaced endpoints, store the current one and move wakes to it.
+    """End a session's old endpoints, store its current endpoint and move wakes there, as `step` plans.
 
-    `_step` leaves out wakes that the same process may already have received.
+    Wakes that the same agent process may already have received are not moved. `_step` leaves them out of the
+    plan.
     """
     endpoint_id = step.endpoint.endpoint_id
     for row in step.ending:

@@ -1,8 +1,8 @@
 """Claude Code sessions, which accept messages from the same user on a Unix socket.
 
 Each live session has a `sessions/PID.json` file in the configuration directory, with its status and socket
-path. The socket sends no response, so receipt is confirmed by the `UserPromptSubmit` hook or the session's
-transcript.
+path. The socket sends no response, so delivery is confirmed by the `UserPromptSubmit` hook or by the
+session's transcript.
 """
 
 from __future__ import annotations
@@ -90,8 +90,8 @@ def _is_own_socket(path: object) -> bool:
 async def deliver(session: Session, message_id: str, text: str) -> Result:
     """Write a wake to the session's socket.
 
-    With priority `later`, a message that arrives mid-turn starts its own turn afterwards. With `next`, it
-    would be merged into the current turn.
+    The wake is sent with priority `later`. If it arrives while the agent is working on a turn, it then starts
+    a new turn afterwards. Priority `next` would merge it into the current turn.
     """
     line = {
         "msgV": 1,
@@ -123,7 +123,7 @@ def _write(session: Session, line: bytes) -> Result:
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
-    """Return the given wake ids that appear in the session's transcript."""
+    """Return the ids in `message_ids` that appear in the session's transcript."""
     return await asyncio.to_thread(_taken, session, set(message_ids))
 
 

@@ -1,8 +1,8 @@
 """Codex sessions, which receive messages through `codex queue`.
 
-A background server runs the turns of most terminals and lists the open conversations. A terminal started with
-`--no-daemon`, `-c` or `--dangerously-bypass-hook-trust` runs its own turns, and accepts queued messages only
-after the user has sent a first message.
+Most Codex terminals leave the agent's work to a background server, which also lists the open conversations. A
+terminal started with `--no-daemon`, `-c` or `--dangerously-bypass-hook-trust` runs the agent itself. Such a
+terminal accepts queued messages only after the user has sent a first message.
 """
 
 from __future__ import annotations
@@ -55,9 +55,9 @@ def find(homes: Iterable[Path]) -> list[Session]:
 
 
 def _of_home(home: Path, terminals: list[psutil.Process]) -> Iterable[Session]:
-    """Return each terminal's most recently opened conversation.
+    """Return the most recently opened conversation of each Codex terminal.
 
-    After `/new`, the previous conversation stays open for a minute.
+    A terminal can have several, because the previous conversation stays open for a minute after `/new`.
     """
     served = list(_served(home, terminals))
     pids = {session.pid for session in served}
@@ -67,7 +67,7 @@ def _of_home(home: Path, terminals: list[psutil.Process]) -> Iterable[Session]:
 
 
 def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
-    """Yield the conversations whose turns the server runs."""
+    """Yield a session for each conversation that runs in the Codex background server."""
     with suppress(ServerError), connected(home) as server:
         for thread in server.threads():
             terminal = None
@@ -86,7 +86,10 @@ def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
 
 
 def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
-    """Yield the conversations that terminals run themselves, found through their lock files."""
+    """Yield a session for each conversation that runs in a terminal, without the Codex background server.
+
+    These conversations are found through the lock files that the terminals have open.
+    """
     for name, terminal in running_programs.holders(os.path.realpath(home / _LOCKS), terminals).items():
         thread_id = name.removesuffix(".lock")
         metadata = _first_line(home, thread_id)
@@ -101,9 +104,10 @@ def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session
 
 
 def _terminal(port: int | None, thread: Thread, terminals: Iterable[psutil.Process]) -> psutil.Process | None:
-    """Find a conversation's terminal by the port of its tool server.
+    """Return the terminal process that shows a conversation, or None.
 
-    If Codex reports no port, fall back to any terminal in the same directory.
+    The terminal is the process whose tool server listens on `port`. If Codex reports no port, any terminal in
+    the conversation's directory is used.
     """
     if port is not None:
         return running_programs.listener(port, terminals)
@@ -147,7 +151,10 @@ def _first_line(home: Path, thread_id: str) -> dict[str, Any]:
 
 
 async def deliver(session: Session, message_id: str, text: str) -> Result:
-    """Add the text to the conversation's queue. Codex starts a turn with it once it is idle."""
+    """Add the text to the conversation's queue.
+
+    Codex submits the text as a prompt when the conversation is idle.
+    """
     return await asyncio.to_thread(_queue, session, text)
 
 
@@ -179,7 +186,11 @@ def _queue(session: Session, text: str) -> Result:
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
-    """Return the given wake ids that appear in the transcript, and release any wake held in the queue."""
+    """Return the ids in `message_ids` that appear in the session's transcript.
+
+    If one of the other wakes is stuck in a queue that Codex has paused, this also makes Codex start on that
+    wake.
+    """
     wanted = set(message_ids)
     found = await asyncio.to_thread(_delivered, session, wanted)
     if session.address and wanted - found:
@@ -193,10 +204,10 @@ def _delivered(session: Session, message_ids: set[str]) -> set[str]:
 
 
 async def _release_held(session: Session, message_ids: set[str]) -> None:
-    """Start a turn with a wake that Codex is holding in its queue.
+    """Make Codex start on a wake that is stuck in a paused queue.
 
-    After an interrupted turn, Codex pauses the queue until the user sends a message. The queue is left alone
-    if it also contains the user's own messages.
+    After the agent is interrupted, Codex pauses the queue until the user sends a message. The queue is left
+    alone if it also contains the user's own messages.
     """
     held = await asyncio.to_thread(_held, session, message_ids)
     if held is not None:
@@ -206,7 +217,11 @@ async def _release_held(session: Session, message_ids: set[str]) -> None:
 
 
 def _held(session: Session, message_ids: set[str]) -> str | None:
-    """Return an idle conversation's first queued item if it is one of these wakes and all are wakes."""
+    """Return the queue item id of a wake that is stuck in a conversation's queue, or None.
+
+    A wake counts as stuck if the conversation is idle, the queue contains only wakes, and the first wake is
+    in `message_ids`.
+    """
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":
             waiting = server.queue(session.session_id)

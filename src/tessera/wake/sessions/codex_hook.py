@@ -32,7 +32,8 @@ _TERMINAL_VARIABLES: Final = frozenset({"TMUX", "TMUX_PANE", ENDPOINT_VARIABLE})
 def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
     """Return the hook's environment without variables that may describe another terminal.
 
-    Hooks run by the Codex server inherit the environment of whichever terminal started the server.
+    One Codex server serves several terminals. The hooks that it runs inherit the environment of the terminal
+    that started the server, which may not be this session's terminal.
     """
     agent = _agent()
     if agent is None or _SERVER not in running_programs.words(agent):
@@ -41,10 +42,13 @@ def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]) -> str | None:
-    """Register `codex queue` for this session as an endpoint and return the endpoint's id.
+    """Register an endpoint that sends wakes to this session with `codex queue`, and return the endpoint's id.
 
-    The command uses the session's executable, configuration directory and PATH. Returns None for `codex
-    exec`, for sessions run by the Codex server (which the service discovers), and outside known repositories.
+    The command uses the session's executable, configuration directory and PATH.
+
+    Returns None without registering for `codex exec`, and for a session outside any known repository. Also
+    returns None for a session that runs in the Codex server, because the service discovers those sessions
+    itself.
     """
     session, folder = payload.get("session_id"), payload.get("cwd")
     if not isinstance(session, str) or not isinstance(folder, str):

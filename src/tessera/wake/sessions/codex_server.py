@@ -1,4 +1,4 @@
-"""A client for the Codex background server, which runs the turns of Codex terminals.
+"""A client for the Codex background server, which runs the agent on behalf of Codex terminals.
 
 There is one server per configuration directory. It uses JSON-RPC over WebSocket on a Unix socket. `codex
 app-server generate-json-schema` generates the protocol's schema.
@@ -59,7 +59,7 @@ class Thread(msgspec.Struct, frozen=True, rename="camel"):
 
     @property
     def is_interactive(self) -> bool:
-        """True for a user's conversation, as opposed to a subagent's or an internal one."""
+        """True for a user's conversation, and False for a subagent's or an internal conversation."""
         return not self.ephemeral and self.parent_thread_id is None
 
     @property
@@ -125,7 +125,7 @@ class Server:
         return _convert(self._call("thread/read", threadId=thread_id, includeTurns=False), _Read).thread
 
     def terminal_port(self, thread_id: str) -> int | None:
-        """Return the tool server port of a conversation's terminal, or None if it is not reported."""
+        """Return the port on which a conversation's terminal serves its tools, or None if unreported."""
         try:
             value = self._list(
                 "mcpServerStatus/list",
@@ -145,7 +145,7 @@ class Server:
         return self._list("thread/queue/list", list[Queued], threadId=thread_id)
 
     def start_queued(self, thread_id: str, queued_id: str) -> None:
-        """Start a turn with a queued message."""
+        """Make Codex start working on a message in a conversation's queue."""
         self._call("thread/queue/start", threadId=thread_id, queuedSubmissionId=queued_id)
 
     def initialize(self) -> None:
@@ -190,7 +190,10 @@ def _convert(value: Any, kind: type[_T]) -> _T:
 
 @contextmanager
 def connected(home: Path) -> Iterator[Server]:
-    """Connect to a configuration directory's server. Raises `NoServer` instead of starting one."""
+    """Connect to the Codex server for the configuration directory `home`.
+
+    Raises `NoServer` if no server is running. A server is never started.
+    """
     # Codex makes this a symlink if the path is too long for a socket.
     path = os.path.realpath(socket_path(home))
     if not os.path.exists(path):

@@ -27,8 +27,9 @@ Run = Callable[..., Awaitable[Any]]
 
 
 def homes_of(name: str, program: Program, environ: Mapping[str, str]) -> set[Path]:
-    """Return a program's configuration directories, from this environment and its running processes.
+    """Return the configuration directories of an agent program.
 
+    They are taken from `environ` and from the environments of the program's running processes.
     `TESSERA_WAKE_FIND=own` ignores the processes, and `TESSERA_WAKE_FIND=none` returns no directories.
     """
     mode = environ.get("TESSERA_WAKE_FIND", "all")
@@ -63,7 +64,10 @@ class LiveSessions:
         self._endpoints: dict[str, str] = {}  # Session name -> endpoint id.
 
     def add_home(self, program: str, home: Path) -> None:
-        """Add a configuration directory reported by a hook to future scans."""
+        """Include a configuration directory in future scans for sessions.
+
+        Agents' hooks report these directories.
+        """
         homes = self._reported_homes.get(program)
         if homes is not None and home not in homes:
             homes.add(home)
@@ -82,10 +86,10 @@ class LiveSessions:
             self._endpoints = await self._run(binding.bind, named)
 
     async def scan_briefly(self, age_us: int) -> None:
-        """Start a scan and wait for it briefly, letting it finish in the background if it is slow.
+        """Start a scan for sessions and wait for it briefly. A slow scan finishes in the background.
 
-        This keeps an unresponsive agent, such as a suspended one, from blocking the caller, which uses the
-        previous results.
+        An unresponsive agent, such as a suspended process, therefore cannot block the caller. Until the scan
+        finishes, the caller sees the results of the previous scan.
         """
         if self._background_scan is not None and not self._background_scan.done():
             return

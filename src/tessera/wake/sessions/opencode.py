@@ -1,9 +1,10 @@
 """opencode sessions, reached through the HTTP server of a terminal started with `--port`.
 
-The server (documented at `/doc`) lists all conversations in the directory, but not which one the terminal
-shows. A session therefore represents the terminal, and a wake goes to the conversation used most recently
-since the terminal started. If there is none, the wake starts a new conversation and the terminal switches to
-it.
+The server (documented at `/doc`) lists all conversations in the working directory, but does not say which
+conversation the terminal shows. A session therefore represents the terminal.
+
+A wake goes to the conversation used most recently since the terminal started. If no conversation has been
+used, the wake starts a new conversation and the terminal switches to it.
 """
 
 from __future__ import annotations
@@ -150,7 +151,7 @@ def _status(address: str) -> Status:
 
 
 async def deliver(session: Session, message_id: str, text: str) -> Result:
-    """Start a turn with the text."""
+    """Submit the text as a prompt to the terminal's current conversation, or to a new conversation."""
     return await asyncio.to_thread(_prompt, session, text)
 
 
@@ -191,13 +192,19 @@ def _current_conversation(session: Session) -> str | None:
 
 
 def _conversations(session: Session, count: int) -> list[_Conversation]:
-    """Return the directory's conversations, most recently used first, excluding those of subagents."""
+    """Return up to `count` conversations in the session's working directory, most recently used first.
+
+    Subagents' conversations are excluded.
+    """
     query = urlencode({"directory": session.folder, "roots": "true", "limit": count})
     return _request(session.address, f"/session?{query}", list[_Conversation])
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
-    """Return the given wake ids that appear in user messages of the directory's recent conversations."""
+    """Return the ids in `message_ids` that opencode has received as user messages.
+
+    Only the most recent conversations in the session's working directory are searched.
+    """
     return await asyncio.to_thread(_taken, session, set(message_ids))
 
 
@@ -226,7 +233,10 @@ def last_messages(session: Session) -> tuple[Status, list[Any]]:
 
 
 def retried_error(session: Session, times: int) -> str:
-    """Return the model error that the current turn has retried at least `times` times, or an empty string."""
+    """Return the model error that opencode is retrying, if it has made at least `times` attempts.
+
+    Otherwise return an empty string.
+    """
     with suppress(_RequestError):
         turns = _request(session.address, "/session/status", dict[str, _State]).values()
         return next((turn.message for turn in turns if turn.attempt >= times), "")

@@ -1,4 +1,4 @@
-"""The supported agent programs, by name."""
+"""The supported agent programs, keyed by name."""
 
 from __future__ import annotations
 

@@ -34,10 +34,11 @@ def ports(process: psutil.Process) -> tuple[int, ...]:
 
 @functools.lru_cache(maxsize=256)
 def _ports(process: psutil.Process) -> tuple[int, ...]:
-    """Return a process's listening ports, raising `LookupError` for none so that this is not cached.
+    """Return the TCP ports that a process listens on, from a cache if possible.
 
-    The lookup is slow, and agents open their port at start-up. PID reuse is safe, because psutil also
-    compares start times.
+    The lookup is slow, and an agent opens its port once at start-up, so results are cached. If there are no
+    ports yet, this raises `LookupError` so that the empty result is not cached. A reused PID does not match
+    an old cache entry, because psutil also compares process start times.
     """
     found = tuple(
         connection.laddr.port
@@ -50,7 +51,7 @@ def _ports(process: psutil.Process) -> tuple[int, ...]:
 
 
 def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Process]:
-    """Map the names of a directory's open files to the processes that hold them."""
+    """Return the processes in `among` that have a file in `folder` open, keyed by filename."""
     found = {}
     for process in among:
         with suppress(psutil.Error):

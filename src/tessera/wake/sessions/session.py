@@ -72,7 +72,8 @@ class Program(Protocol):
         """
 
     async def taken(self, session: Session, message_ids: Iterable[str]) -> set[str]:
-        """Return the given wake ids that reached the model, according to a record such as the transcript.
+        """Return the ids in `message_ids` that reached the model, according to a transcript or the like.
 
-        Returns an empty set if there is no record. Polled until the wake is acknowledged.
+        Returns an empty set if the program keeps no such record. The service calls this repeatedly until the
+        wakes are acknowledged.
         """

@@ -14,7 +14,7 @@ from tessera.wake.message_text import mentioned
 
 
 def delivered_ids(path: Path) -> list[str]:
-    """Return the unique wake ids near the end of a JSON Lines transcript, in order.
+    """Return the wake ids near the end of a JSON Lines transcript, in order and without duplicates.
 
     Entries that only record a message being queued are ignored.
     """
