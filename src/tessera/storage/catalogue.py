@@ -2,16 +2,17 @@
 
 A feature keeps its statements in `statements.sql` and their row types in `rows.py`. Each block consists of
 `-- name: x`, then `-- row: XRow` if it returns rows, an optional `-- remembered until: y, z`, a comment and
-the statement. The result of a remembered statement is cached until one of the listed statements runs.
-Parameters are written `:name` and bound by position at run time.
+the statement. With `remembered until`, the statement's result is cached until `y` or `z` runs. Parameters are
+written `:name` and bound by position at run time.
 
 Statements are written for SQLite and shared with other dialects where possible. `statements_postgres.sql` and
-`statements_d1.sql` override them by name. `locks_postgres.sql` gives, by the same name, a statement that
-locks the rows before an operation reads them.
+`statements_d1.sql` override them by name. `locks_postgres.sql` holds locking statements. Each has the same
+name as a query, and locks that query's rows before an operation reads them.
 
-An override marked `-- rows: as arrays` writes many rows in one statement. It has the same parameters as the
-original, but each is an array of column values. SQLite writes row by row, so when it shares such a statement
-with D1, it drops the leading `given_rows j cross join` from the table list.
+An override marked `-- rows: as arrays` writes many rows in one statement. The override has the same
+parameters as the original, but each parameter is an array of column values. SQLite writes row by row. When
+SQLite and D1 share such a statement, the leading `given_rows j cross join` is therefore removed from the
+table list for SQLite.
 
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """
@@ -94,9 +95,10 @@ class Block(Struct, frozen=True):
 
 
 class Statements(Mapping[str, Statement]):
-    """A lazy mapping of statements by name.
+    """A lazy mapping of SQL statements, keyed by statement name.
 
-    A statement is parsed, and its row module imported, on first use. A typical command needs ten of hundreds.
+    A statement is parsed, and its row module imported, on first use. There are hundreds of statements, and a
+    typical command needs about ten.
     """
 
     def __init__(
@@ -141,7 +143,7 @@ class Statements(Mapping[str, Statement]):
 def load(
     features: Sequence[str] = FEATURES, dialect: Dialect = SQLITE, package: Path = PACKAGE
 ) -> Mapping[str, Statement]:
-    """Return the statements of `features` by name.
+    """Return the SQL statements of `features`, keyed by statement name.
 
     Raises `ValueError` if a name is defined twice, or if an override or lock refers to an unknown statement.
     """
@@ -163,7 +165,7 @@ def stores() -> Mapping[str, Statement]:
 
 
 def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Block]:
-    """Read the blocks of `<stem>.sql` from every feature that has that file."""
+    """Return the unparsed statements from the features' `<stem>.sql` files, keyed by statement name."""
     blocks: dict[str, Block] = {}
     for feature in features:
         path = package / feature / f"{stem}.sql"

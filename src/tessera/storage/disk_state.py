@@ -51,7 +51,10 @@ class Disk:
 
 
 def trouble(path: str, index: int) -> str | None:
-    """Return the reason why an open store is not writable, or None. `index` is its -shm file descriptor."""
+    """Return the reason why an open store is not writable, or None.
+
+    `index` is a file descriptor of the store's -shm file.
+    """
     try:
         os.pwrite(index, b"", 0)  # a failed disk rejects even an empty write
         if os.access(f"{path}-shm", os.W_OK) and os.access(f"{path}-wal", os.W_OK):
@@ -65,8 +68,8 @@ def trouble(path: str, index: int) -> str | None:
 def unwritable_reason(path: str) -> str | None:
     """Return the reason why this user cannot write a store's files, or None.
 
-    Closing the database file would drop this process's locks on it, so it is opened only if there is no
-    write-ahead log, which means that no connection is open.
+    Opening and closing the database file would drop this process's locks on that file. The check therefore
+    opens the database file only if there is no write-ahead log, because then no connection is open.
     """
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):
@@ -79,7 +82,10 @@ def unwritable_reason(path: str) -> str | None:
 
 
 def describe_io_error(error: apsw.IOError) -> tuple[str, bool]:
-    """Return a message for a SQLite I/O error, and True if the operation definitely changed nothing."""
+    """Return `(message, unchanged)` for a SQLite I/O error.
+
+    `unchanged` is True if the failed operation is known to have changed nothing.
+    """
     code = getattr(error, "extendedresult", 0)
     if code in (apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_SHORT_READ):
         return "the store's file could not be read: check the system log", True

@@ -1,10 +1,12 @@
 """Makes open stores safe across `fork()`.
 
-SQLite tracks file locks per process. A child inherits that bookkeeping but not the locks. If it reopened the
-store, it would mistake the parent's locks for its own and lose its writes when the parent closes.
+SQLite keeps an in-memory record of the file locks that its process holds. A forked child inherits that record
+but not the locks. If the child reopened the store, SQLite would assume that the child holds the parent's
+locks. The child's writes would then be lost when the parent closes the store.
 
 Each engine therefore pauses during a fork, and the child closes the inherited connections before anything
-else runs. If an engine cannot pause, the child leaves its connections open and must not open that file.
+else runs. If an engine cannot pause, the child leaves that engine's connections open and must not open the
+store's file.
 
 Why: docs/decisions/sqlite.md#forks-wait-for-sqlite
 """
@@ -53,13 +55,13 @@ def register_fork_hooks(engine: ForkHooks) -> None:
 
 
 def abandon(connection: apsw.Connection) -> None:
-    """Close an inherited, paused connection in the child, without running a checkpoint."""
+    """In a forked child, close a connection that was idle during the fork, without running a checkpoint."""
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
     connection.close(True)
 
 
 def forbid_reopen(path: str, *connections: object) -> None:
-    """Leak inherited connections in the child, and forbid it to open their file.
+    """In a forked child, keep inherited connections open forever and forbid reopening the store at `path`.
 
     Closing a connection that another thread was using during the fork would harm the parent.
     """

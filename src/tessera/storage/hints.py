@@ -1,9 +1,9 @@
-"""The vocabulary in which features tell a remote engine what to lock and prefetch.
+"""Types with which features tell the PostgreSQL and D1 engines what to lock and prefetch.
 
 On PostgreSQL and D1 every read costs a round trip, so the engine locks and reads as much as it can before an
-operation runs. Only the feature knows which rows a request refers to. It declares them in a `locking.py` or
-`prefetch.py` next to its `statements.sql`, as a `Hints` constant named `POSTGRES` or `D1`. The SQLite engine
-never loads these modules.
+operation runs. Only the feature knows which rows a request refers to. Each feature therefore defines a
+`Hints` constant named `POSTGRES` or `D1`, in a `locking.py` or `prefetch.py` next to its `statements.sql`.
+The SQLite engine never loads these modules.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ class Read(NamedTuple):
 
 
 class ColumnOf(NamedTuple):
-    """A parameter value taken from the first row of another read in the same round trip (D1 only)."""
+    """A parameter that stands for a column value in the first row of another read (D1 only).
+
+    Both reads run in the same round trip.
+    """
 
     read: Read
     column: str
@@ -44,7 +47,7 @@ class Planner(Protocol):
         """Build a `Read` from named parameters."""
 
     def recall(self, name: str, /, **params: object) -> Any:
-        """Return the cached row of a statement, or None."""
+        """Return the row cached for the named statement and these parameters, or None."""
 
 
 class Locks(Struct):
@@ -61,7 +64,10 @@ Calls = Sequence[tuple[Any, Any]]  # the (caller, request) pairs of one operatio
 
 
 class Hints(Struct, frozen=True):
-    """A feature's declarations for one engine. A wrong prefetch wastes a read but never changes a result."""
+    """What a feature wants one database engine to lock and prefetch.
+
+    A wrong prefetch wastes a read but never changes a result.
+    """
 
     # Functions that predict an operation's reads from its name and calls.
     prefetch: tuple[Callable[[Planner, str, Calls], Iterable[Read]], ...] = ()
@@ -91,7 +97,7 @@ class Hints(Struct, frozen=True):
     shrink: Mapping[type, Callable[[Any], Any]] = {}
 
     def reads_of(self, planner: Planner, operation: Verb, args: Iterable[tuple[Any, ...]]) -> Iterator[Read]:
-        """Yield the predicted reads of one operation, given the arguments of each call."""
+        """Yield the reads that an operation is likely to make. `args` has one argument tuple per call."""
         if calls := [call for call in args if len(call) == 2]:
             for predict in self.prefetch:
                 yield from predict(planner, name_of(operation), calls)

@@ -20,7 +20,10 @@ AGAIN = object()  # an outcome: commit the processed overdue work, then retry in
 
 
 class Backlog:
-    """The steps that must process overdue work before an operation is retried. Kept across transactions."""
+    """The remaining steps of overdue work, such as expiring leases, to run before an operation is retried.
+
+    The job keeps this object from one transaction to the next.
+    """
 
     __slots__ = ("passed_over", "steps")
 
@@ -80,7 +83,7 @@ def answer(jobs: list[Job]) -> None:
 
 
 def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:
-    """Set a future's result, or its exception if `outcome` is one."""
+    """Set `outcome` as the future's result, or as its exception if `outcome` is an exception."""
     if future.done():  # the caller cancelled it
         return
     if isinstance(outcome, Exception):
@@ -90,10 +93,11 @@ def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:
 
 
 def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any]) -> None:
-    """Run jobs in sequence and set their outcomes.
+    """Run jobs in sequence with `run`, and set their outcomes.
 
-    Jobs of an operation that has a `for_many` form run as one call, on behalf of the first job. For such a
-    call, `run` returns either one shared outcome or a list with one per job.
+    An operation may have a batch version in its `for_many` attribute. All jobs of such an operation are
+    combined into one call of `run`, which receives the first of those jobs. That call returns either one
+    outcome for all the jobs or a list with one outcome per job.
     """
     if len(jobs) == 1:
         (job,) = jobs
@@ -110,9 +114,10 @@ def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any
 
 
 def grouped(jobs: list[Job]) -> list[tuple[Verb, list[Job]]]:
-    """Group jobs by their operation's `for_many` form. Other jobs each get their own group.
+    """Group the jobs that can run as one call, and return `(operation, jobs)` pairs.
 
-    Reordering is safe because all the jobs are concurrent.
+    Jobs share a group if they have the same operation and it has a batch version (`for_many`). Every other
+    job is a group of its own. Grouping reorders jobs, which is safe because all the jobs are concurrent.
     """
     if len(jobs) == 1:
         return [(jobs[0].verb, jobs)]

@@ -1,9 +1,9 @@
 """Multi-step operations and their synchronous driver.
 
 A multi-step operation is a generator. It yields steps and receives the result of each: a transaction's
-result, the next chunk of the request body, or a computed value. A step's error is thrown into it. The
-generator does no I/O itself and holds no transaction between steps, so it can run in a thread or on an event
-loop.
+result, the next chunk of the request body, or a computed value. If a step fails, the error is thrown into the
+generator. The generator does no I/O itself and holds no transaction between steps, so it can run in a thread
+or on an event loop.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def run_steps(
 ) -> Answer:
     """Run a multi-step operation in this thread and return its result.
 
-    `take` reads the next chunk of the request body, and `rest` sleeps.
+    `take` is the function that reads the next chunk of the request body. `rest` is the function that sleeps.
     """
 
     def outcome(step: Step) -> Any:

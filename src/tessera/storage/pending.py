@@ -1,4 +1,4 @@
-"""Buffers a transaction's count changes, events and after-commit callbacks, for all engines.
+"""Buffers a transaction's events, after-commit callbacks and changes to task counts, for all engines.
 
 The engine writes the counts and events once, just before the commit.
 """
@@ -38,12 +38,19 @@ class Pending:
         self.after.clear()
 
     def committed(self) -> None:
-        """Clear the buffers after a commit. Its callbacks stay due even if a later transaction fails."""
+        """Clear the buffers after a commit, and set the after-commit callbacks aside for `take_callbacks`.
+
+        The callbacks are kept even if a later transaction fails.
+        """
         self._due += self.after
         self.clear()
 
     def take_callbacks(self) -> list[Callable[[], None]]:
-        """Remove and return the due callbacks. A callback may run another operation that adds new ones."""
+        """Remove and return the callbacks of committed transactions.
+
+        The returned list is detached from this object, because a callback may run an operation that adds more
+        callbacks.
+        """
         due, self._due = self._due, []
         return due
 
@@ -57,7 +64,7 @@ class Pending:
 
 
 class PendingTransaction(ABC):
-    """The `Transaction` methods that only add to the buffers."""
+    """A base class for the `Transaction` methods that only buffer side effects in a `Pending` object."""
 
     __slots__ = ("_after", "_counts", "_events", "_ready", "overdue_processed", "passed_over", "wrote")
 
@@ -111,15 +118,19 @@ class PendingTransaction(ABC):
 
 
 class RemoteTransaction(PendingTransaction):
-    """A transaction on PostgreSQL or D1. Due times are not cached, because other nodes can change them."""
+    """A transaction on PostgreSQL or D1.
+
+    Unlike on SQLite, the time at which a queue next has work due is not cached, because other nodes can
+    change that time.
+    """
 
     __slots__ = ()
 
     def alarm(self, queue: int, at: int) -> None:
-        """Do nothing, since due times are not cached."""
+        """Do nothing, because remote engines do not cache when a queue next has work due."""
 
     nothing_due_before = alarm
 
     def quiet(self, queue: int) -> bool:
-        """Return True only if the queue's overdue work was skipped."""
+        """Return True only if `skip_overdue` was called for this queue."""
         return queue in self.passed_over

@@ -18,7 +18,8 @@ from tessera.storage.engine_metrics import EngineMetrics
 class Transaction(Protocol):
     """One operation's view of the store, at a single timestamp.
 
-    An operation must do all its reads before its first write, and must not raise an error after it.
+    An operation must do all its reads before its first write. Once it has written, it must not raise an
+    error.
     """
 
     overdue_processed: int  # the number of overdue items processed so far for this operation
@@ -38,21 +39,25 @@ class Transaction(Protocol):
         """Run a query and return all its rows."""
 
     def write(self, name: str, /, **params: object) -> None:
-        """Run a write statement. If it changes no row, the operation has lost a race and is retried."""
+        """Run a write statement.
+
+        If no row changes, the engine assumes a concurrent write and retries the operation.
+        """
 
     def save(self, name: str, row: Any) -> None:
         """Run a write statement with the attributes of `row` as its parameters."""
 
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
-        """Run a write statement for each of `rows`. Each must change a row, or the operation is retried."""
+        """Run a write statement for each of `rows`. If any run changes no row, the operation is retried."""
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
-        """Run a write statement for each of `rows`, allowing it to change nothing."""
+        """Run a write statement for each of `rows`. A run does not have to change a row."""
 
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
-        """Record a state change in the queue's task counts, which are written just before the commit.
+        """Update the queue's task counts: move `tasks` tasks from `old_state` to `new_state`.
 
-        `old_state` is None for new tasks, and `new_state` is None for removed tasks.
+        `old_state` is None for new tasks, and `new_state` is None for removed tasks. The counts are written
+        just before the commit.
         """
 
     def event(
@@ -68,22 +73,25 @@ class Transaction(Protocol):
         """Append an event to the event log. Events are written just before the commit."""
 
     def alarm(self, queue: int, at: int) -> None:
-        """Record that something in the queue becomes due at time `at`."""
+        """Record that the queue has timed work, such as a lease expiry, that becomes due at time `at`."""
 
     def quiet(self, queue: int) -> bool:
-        """Return True if the queue is known to have no overdue work, or if that work was skipped."""
+        """Return True if the queue is known to have no overdue work, or after `skip_overdue(queue)`."""
 
     def skip_overdue(self, queue: int) -> None:
-        """Skip the queue's overdue work for this operation.
+        """Let this operation proceed without processing the queue's overdue work, such as expired leases.
 
-        Use this if another transaction is about to process that work, or if its rows are damaged.
+        Use this if another transaction is about to process that work, or if the rows involved are damaged.
         """
 
     def nothing_due_before(self, queue: int, at: int) -> None:
         """Record that nothing in the queue is due before `at`. A later `alarm` can move that time earlier."""
 
     def ready(self, queue: int) -> None:
-        """Wake the queue's waiting claims after the commit. `count` does this when a task becomes ready."""
+        """Wake the claims that are waiting on this queue, once the transaction commits.
+
+        `count()` already does this when it records that a task became ready.
+        """
 
     def after_commit(self, callback: Callable[[], None]) -> None:
         """Register a callback to run after the commit. A rollback or retry discards it."""
@@ -160,11 +168,12 @@ class AsyncEngine(Protocol):
 
 
 class Overdue(Exception):
-    """Raised by an operation, before its first write, to have overdue work processed first.
+    """Raised by an operation, before its first write, to make the engine process overdue work first.
 
-    The engine runs the given steps in order, separately from the operation, and then retries it. This is how
-    a claim expires leases first, and how an expiry is stored even though the caller's request is rejected. A
-    step may find nothing left to do, and steps may be dropped after a rollback.
+    The engine runs the given steps in order, separately from the operation, and then retries the operation. A
+    claim uses this to expire leases before it picks a task. Because the steps are separate, an expiry is
+    stored even if the caller's request is then rejected. A step may find nothing left to do, and steps may be
+    dropped after a rollback.
     """
 
     def __init__(self, settle: OverdueStep, *more: OverdueStep) -> None:

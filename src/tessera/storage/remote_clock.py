@@ -11,9 +11,10 @@ from tessera.core.runtime import Runtime
 class Clock:
     """A thread-safe, monotonic clock that follows the database's clock.
 
-    It never falls behind a time that this process or the store has seen. If the database's clock jumps back,
-    for example after a failover, time keeps advancing from the last value. Smaller differences are treated as
-    skew and do not accumulate.
+    It never returns a time earlier than one that this process or the store has already seen. If the
+    database's clock jumps back, for example after a failover, time keeps advancing from the last value. If
+    the database's clock is only slightly behind, this clock waits for it to catch up, so that skew does not
+    accumulate.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -24,7 +25,10 @@ class Clock:
         self.scripted = runtime.now_us if runtime.scripted else _never
 
     def instant(self, reading: int, seen: int) -> int:
-        """Return a transaction's timestamp, given the database's clock and the latest stored time."""
+        """Return a transaction's timestamp.
+
+        `reading` is the time on the database's clock, and `seen` is the latest timestamp in the store.
+        """
         with self._lock:
             elapsed = self._elapsed_us()
             advanced = self.last + elapsed - self._last_elapsed
@@ -35,4 +39,4 @@ class Clock:
 
 
 def _never() -> None:
-    """Return no scripted time, so that the database's clock is used."""
+    """Return None, which means that no test has overridden the time and the database's clock is used."""

@@ -1,4 +1,4 @@
-"""The thread and event-loop engines shared by the remote databases, PostgreSQL and D1."""
+"""The base engines that PostgreSQL and D1 share: one for threads and one for an event loop."""
 
 from __future__ import annotations
 
@@ -23,23 +23,26 @@ class Backend(Protocol):
     """The threads and connections that run operations on one remote database."""
 
     def add(self, job: Job) -> None:
-        """Queue a job. It is delivered once its outcome is durable."""
+        """Queue a job. The job's outcome is delivered to its caller once the outcome is durable."""
 
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
-        """Return a function that runs a read-only operation. Its timeout, if any, starts now."""
+        """Return a function that runs a read-only operation.
+
+        Any timeout is counted from this call, not from when the returned function is called.
+        """
 
     def listen(self, callback: Callable[[CommitSummary], None]) -> None:
         """Call `callback`, from any thread, after commits by this or another process."""
 
     def drain(self) -> None:
-        """Run and deliver the queued jobs, then stop the writer threads."""
+        """Run the queued jobs and deliver their outcomes, then stop the writer threads."""
 
     def close(self) -> None:
         """Close the remaining threads and connections."""
 
 
 class _BaseEngine:
-    """Closing and fork handling for both engines."""
+    """The base class of `RemoteEngine` and `RemoteLoopEngine`, which handles closing and forks."""
 
     def __init__(self, backend: Backend, read_pool: ThreadPoolExecutor | None = None) -> None:
         self._backend = backend

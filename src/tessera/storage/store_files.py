@@ -20,7 +20,10 @@ SIDECARS = ("-wal", "-shm", "-journal")  # suffixes of the files that SQLite kee
 
 @contextmanager
 def translate_os_errors() -> Iterator[None]:
-    """Convert `OSError` to a definite `Unavailable`, for code that has changed only temporary files."""
+    """Convert `OSError` to an `Unavailable` error that tells the caller that nothing changed.
+
+    Use this only around code that changes nothing except temporary files.
+    """
     try:
         yield
     except OSError as error:
@@ -43,7 +46,7 @@ def existing(path: str) -> str:
 def create_private(path: str) -> None:
     """Create a store's file with owner-only permissions, unless it exists.
 
-    SQLite gives the sidecar files the same permissions.
+    SQLite gives the -wal and -shm files the same permissions.
     """
     with suppress(OSError):  # SQLite reports a bad path when it opens the file
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR, PRIVATE))
@@ -59,9 +62,9 @@ def mode_of(path: str) -> int:
 
 @contextmanager
 def partial(file: str, runtime: Runtime, mode: int) -> Iterator[str]:
-    """Create an empty temporary file next to `file`, and remove it on exit unless it was moved.
+    """Create an empty temporary file next to `file`, and yield its path, which ends in `.partial`.
 
-    A crash leaves the temporary file behind. Its name ends in `.partial`.
+    The temporary file is removed when the `with` block ends, unless it was moved. A crash leaves it behind.
     """
     name = f"{file}.{runtime.new_id('')}.partial"
     os.close(os.open(name, os.O_CREAT | os.O_EXCL | os.O_RDWR, mode))
@@ -105,7 +108,10 @@ def identity(name: str) -> tuple[int, int] | None:
 
 
 def sync(file: str) -> None:
-    """Flush a file to disk. Closing it drops this process's locks, so no connection may have it open."""
+    """Flush a file to disk.
+
+    No connection may have the file open, because this opens and closes it, which drops this process's locks.
+    """
     number = os.open(file, os.O_RDONLY)
     try:
         fsync(number)
@@ -124,10 +130,10 @@ def directory_of(file: str) -> Path:
 
 
 def move_into_place(name: str, file: str, *, replace: bool) -> None:
-    """Durably move the synced file `name` to `file`.
+    """Durably move the file `name`, which must already be synced, to the path `file`.
 
-    Without `replace`, raises `InvalidRequest` if `file` exists, even if it was created after an earlier
-    check.
+    If `replace` is False and `file` exists, raises `InvalidRequest`. That includes a file created since the
+    caller last checked.
     """
     if replace:
         os.replace(name, file)

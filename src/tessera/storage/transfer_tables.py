@@ -44,7 +44,10 @@ class Table:
         return tuple(row[self.columns.index(column)] for column in self.key)
 
     def last_key_query(self, expression: Callable[[str], str] = str) -> str:
-        """Return the query for the highest key. `expression` gives the SQL that selects a column."""
+        """Return the query for the table's highest primary key.
+
+        `expression` is a function that maps a column name to the SQL that selects the column.
+        """
         columns = ", ".join(map(expression, self.key))
         descending = ", ".join(f"{column} desc" for column in self.key)
         return f"select {columns} from {self.name} order by {descending} limit 1"
@@ -52,7 +55,10 @@ class Table:
 
 @cache
 def tables() -> tuple[Table, ...]:
-    """Return all tables, except search indexes, in foreign key order and then in schema order."""
+    """Return all tables except search indexes.
+
+    Each table comes after the tables that its foreign keys refer to. Apart from that, schema order is kept.
+    """
     file = apsw.Connection(":memory:")
     file.execute(schema(migrations()))
     kinds = {row[1]: row[2] for row in file.execute("pragma table_list")}
@@ -151,9 +157,10 @@ class Target(_Store, Protocol):
     """The destination of a copy. It cannot be opened as a store until the copy is complete."""
 
     def begin(self, identity: str) -> bool:
-        """Prepare to receive the store with this identity. Return True if an interrupted copy can be resumed.
+        """Prepare to receive a copy of the store that `identity` identifies.
 
-        A partial copy of a different store is discarded.
+        Return True if an interrupted copy of that store can be resumed. A partial copy of a different store
+        is discarded.
         """
 
     def clear(self) -> None:

@@ -14,7 +14,10 @@ _FIRST_PAUSE_SECONDS: Final = 0.02
 
 
 class Backoff:
-    """The retries of one step. The deadline is `DATABASE_WAIT_SECONDS_MAX` after creation."""
+    """The retry state of one database call.
+
+    Retries end `DATABASE_WAIT_SECONDS_MAX` after this object is created.
+    """
 
     def __init__(self, runtime: Runtime, closing: threading.Event) -> None:
         self._runtime = runtime
@@ -26,7 +29,8 @@ class Backoff:
     def wait(self, seconds_max: float = OUTAGE_PAUSE_SECONDS_MAX, *, retries_min: int = 0) -> bool:
         """Pause before a retry. Return False if the deadline has passed or the store is closing.
 
-        The first `retries_min` retries ignore the deadline, which one large operation can use up by itself.
+        The first `retries_min` retries ignore the deadline, because a single attempt at a large operation can
+        take longer than the deadline allows.
         """
         if self._retries >= retries_min and self._runtime.elapsed_us() >= self._until_us:
             return False

@@ -1,4 +1,4 @@
-"""Distinguishes contention from a write that fails its guards for another reason."""
+"""Decides whether a D1 write keeps failing because of concurrent writes or for another reason."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tessera.storage.d1.reads import Reads
 
 
 class Conflicts:
-    """The aborted attempts at one transaction."""
+    """The history of one transaction's aborted attempts, used to decide whether to keep retrying."""
 
     def __init__(self) -> None:
         self._reason = ""
@@ -21,7 +21,7 @@ class Conflicts:
         self._unexplained = 0  # consecutive attempts between which nothing was committed
 
     def add(self, reason: str, reads: Reads) -> None:
-        """Record an attempt: the guard that aborted it, and what it had read."""
+        """Record an aborted attempt, with the name of the failed check and the rows that were read."""
         rows = list(reads.used.values())
         self._rows_changed |= self._rows is not None and rows != self._rows
         is_unexplained = reason != guards.MARK and reads.commits == self._commits
@@ -34,7 +34,7 @@ class Conflicts:
         return self._unexplained >= LOST_RACES_MAX
 
     def error(self) -> TesseraError:
-        """Return the error for the caller. Nothing was changed."""
+        """Return the error to raise when the retries are abandoned. The aborted attempts changed nothing."""
         if self._reason == guards.MARK:
             detail = "writes are blocked while another process copies the store; try again"
             return Unavailable(detail, definite=True)

@@ -1,7 +1,7 @@
 """Copies a D1 store to a SQLite file while other processes keep writing.
 
 Triggers record the key of each row that changes during the copy, and those rows are copied again. Writes are
-blocked for the last few, so the copy is a snapshot of that moment.
+blocked while the last few changed rows are copied, so the file is a snapshot of the store at that moment.
 
 Why: docs/decisions/d1.md#online-backup
 """
@@ -68,7 +68,10 @@ def _apply_changes(database: Database, target: SqliteTarget, after: int, last: i
 
 
 def _pages(database: Database, table: Table, among: str | None = None) -> Iterator[list[Row]]:
-    """Yield pages of a table's rows, or of those that `among` selects. A small table is one page."""
+    """Yield a table's rows in pages. The SQL query `among`, if given, selects the rows to include.
+
+    A table in `SMALL_TABLES` is always yielded whole, as one page.
+    """
     if table.name in SMALL_TABLES:
         yield [row for page in pages(database, table) for row in page]
     else:
@@ -83,7 +86,10 @@ def _put(target: SqliteTarget, table: Table, page: list[Row]) -> None:
 
 
 def _create_triggers() -> Iterator[BoundStatement]:
-    """Yield the triggers that record changes. They fire only while this process's lock is valid."""
+    """Yield statements that create the triggers that record changed rows.
+
+    The triggers fire only while the store's `COPYING` lock is held and has not expired.
+    """
     for table in tables():
         into = f"insert into changes (name, {', '.join(_KEY[: len(table.key)])})"
         for action, rows in (("insert", ["new"]), ("update", ["old", "new"]), ("delete", ["old"])):

@@ -64,7 +64,7 @@ class Database:
         return self.ask([BoundStatement(sql)]).rows[0]
 
     def backoff(self) -> Backoff:
-        """Start the retry deadline of one step."""
+        """Return a new `Backoff`, whose retry deadline is counted from now."""
         return Backoff(self.runtime, self.closing)
 
     def wait_or_raise(self, backoff: Backoff, error: Unreachable | NoResponse) -> None:
@@ -102,7 +102,7 @@ class Database:
         return Read(name, self.prepared[name].bind(params))
 
     def recall(self, name: str, /, **params: object) -> Any:
-        """Return the cached row of a statement, or None."""
+        """Return the row cached for the named statement and these parameters, or None."""
         return self._remembered.get(self.read(name, **params))
 
     def name_of(self, queue: int) -> str:

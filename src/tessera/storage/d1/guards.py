@@ -1,6 +1,7 @@
 """Guards: statements that abort a batch if rows changed after they were read, or if a result is too large.
 
-A batch cannot branch, so a guard raises an SQL error whose message names the failed condition.
+A D1 batch has no conditional statements. A guard therefore aborts the batch by raising an SQL error, whose
+message names the failed condition.
 """
 
 from __future__ import annotations
@@ -47,7 +48,10 @@ def conflict_in(error: Rejected) -> str | None:
 
 
 def small(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
-    """Return guards that abort a batch if the size expressions could add up to more than the result limit."""
+    """Return statements that abort a batch if its results could exceed `RESULT_BYTES_MAX`.
+
+    Each item of `sizes` is an SQL expression for the size of one result.
+    """
     return [
         require(Part(f"{' + '.join(terms)} <= {RESULT_BYTES_MAX * len(terms) // len(sizes)}", values), _SIZE)
         for terms, values in combined(sizes)
@@ -55,12 +59,12 @@ def small(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
 
 
 def is_too_large(error: Rejected) -> bool:
-    """Return True if a guard from `small` aborted the batch."""
+    """Return True if the batch was aborted by one of the result size checks that `small()` builds."""
     return conflict_in(error) == _SIZE
 
 
 def request_too_large(error: TooLarge) -> InvalidRequest:
-    """Return the error for an operation that cannot be made to fit."""
+    """Return the error for an operation that is too large for one D1 transaction and cannot be split."""
     return InvalidRequest(
         f"the operation is too large for one D1 transaction ({error}), so that transaction changed "
         "nothing: repeat it with fewer items per call"
@@ -81,12 +85,18 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Return True if `each_is_now` produces valid SQL for the statement."""
+    """Return True if many reads of this statement can be checked at once with `Prepared.each_is_now`.
+
+    That is impossible if the statement's `limit` or `offset` is a parameter.
+    """
     return _PAGING_PARAMETER.search(statement.text) is None
 
 
 def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> Iterator[BoundStatement]:
-    """Yield the conditions for the reads of one statement. No value in them exceeds D1's limit."""
+    """Yield SQL conditions that are true if the reads of one statement still return the expected rows.
+
+    Large comparisons are split, so that no parameter value exceeds D1's size limit.
+    """
     together: list[tuple[object, ...]] = []
     are_many = len(expected) > _SINGLE_COMPARISONS_MAX and compares_many(statement)
     for read, fingerprints in expected:

@@ -1,7 +1,8 @@
 """Creates and upgrades the schema of a D1 store, using SQLite's schema and migrations.
 
-Each migration is one batch that includes its record, so an interrupted upgrade resumes. If two processes
-upgrade concurrently, one fails on the existing record and rereads the version.
+Each migration runs in the same batch that records it in the `migrations` table, so an interrupted upgrade can
+resume. If two processes upgrade concurrently, the slower process fails to insert that record and rereads the
+schema version.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ _TABLES: Final = (
 
 
 class SchemaState(NamedTuple):
-    """The schema version and completeness of a database."""
+    """A database's schema version, and whether the database is an incomplete copy from a store move."""
 
     version: int | None  # None if the database is empty
     is_part: bool  # the store is an incomplete copy from a move
@@ -47,7 +48,7 @@ class SchemaState(NamedTuple):
 def migrate(database: Database, *, whole: bool = True) -> None:
     """Create or upgrade the schema, or raise `Unavailable` if the database is not a compatible store.
 
-    Unless `whole` is False, an incomplete copy from a store move is rejected too.
+    If `whole` is True, also reject an incomplete copy left by an unfinished `tessera migrate-store`.
     """
     known, backoff = migrations(), database.backoff()
     found = read_schema_state(database)
@@ -99,7 +100,10 @@ def read_schema_state(database: Database) -> SchemaState:
 
 
 def statements_of(script: str) -> Iterator[str]:
-    """Split a script into statements without comments, since D1 rejects text after a statement's end."""
+    """Split an SQL script into statements and remove the comments.
+
+    D1 rejects any text, even a comment, that follows the end of a statement.
+    """
     statement = ""
     for line in _QUOTED_OR_COMMENT.sub(lambda found: found[1] or "", script).splitlines():
         if line.strip():

@@ -1,8 +1,9 @@
 """Predicts the reads that an operation makes in a loop.
 
-An operation that runs one statement per item would need one round trip per item on D1. The items come from
-its request or from rows that it has read. So a read's values are looked up in those lists, and the same
-statement is prefetched for the items that follow. A wrong prediction wastes reads but never changes a result.
+An operation that runs one statement per list item would need one round trip per item on D1. Such a list comes
+from the operation's request or from rows that it read earlier. This module searches those lists for the
+parameter values of the current read. If a list item matches, the same statement is prefetched for the items
+that follow. A wrong prediction wastes reads but never changes a result.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _ONE_NUMBER: Final = re.compile(r"\[(\d+)\]")
 
 
 class ReadAhead:
-    """Tracks the lists that one attempt has seen, and predicts reads for their items."""
+    """Predicts an operation's next reads from the lists in its request and from the rows read so far."""
 
     def __init__(self, requests: Sequence[object]) -> None:
         self._requests = requests  # indexed on first use
@@ -60,12 +61,12 @@ class ReadAhead:
         return []
 
     def reduce(self, name: str) -> None:
-        """Predict fewer reads of a statement from now on, because the last ones did not fit in a result."""
+        """Predict half as many reads for a statement, because the last prefetch was too large for D1."""
         self._reduced.add(name)
         self._window[name] //= 2
 
     def _loops(self, read: Read, params: Sequence[str]) -> Iterator[Iterator[Read]]:
-        """Yield, for each list that the operation may be iterating over, the reads for its items."""
+        """Yield one iterator of predicted reads for each list that the operation may be looping over."""
         self._note_request("", self._requests)
         self._requests = ()
         previous = self._previous.get(read.name)
@@ -91,7 +92,10 @@ class ReadAhead:
                     yield _reads_after(read, varying, list(zip(*chosen, strict=True)))
 
     def _note_request(self, field: str, value: object) -> None:
-        """Collect the structs in a request by type, and the plain values in its lists by field name."""
+        """Index the contents of a request, recursively, as lists that the operation may loop over.
+
+        Structs are grouped by type. Integers and strings in lists are grouped by field name.
+        """
         if isinstance(value, Struct):
             self._lists[type(value)].append(value)
             for name in value.__struct_fields__:
@@ -105,7 +109,7 @@ class ReadAhead:
 
 
 class _Items:
-    """A list of structs or of plain values, by column."""
+    """A list of structs or of plain values, rearranged into columns with one column per field."""
 
     def __init__(self, items: list[Any]) -> None:
         self._columns: dict[str, Sequence[object]] = {"": items}
@@ -124,13 +128,16 @@ class _Items:
 
 
 def _item(value: object) -> object:
-    """Return the item that a parameter refers to, unwrapping a JSON array with a single number."""
+    """Return `N` for a JSON array of one number, `"[N]"`. Return any other value unchanged."""
     found = _ONE_NUMBER.fullmatch(value) if isinstance(value, str) else None
     return value if found is None else int(found[1])
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
-    """Yield the read with each item's values at the `varying` positions, starting at the current item."""
+    """Yield a copy of `read` for each of `items`, starting with the item that `read` itself refers to.
+
+    In each copy, the item's values replace the parameters at the positions listed in `varying`.
+    """
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:
         return

@@ -18,7 +18,8 @@ _TRIES_MAX: Final = 8  # attempts before a query gives up because of concurrent 
 def run_query(database: Database, query: Verb, *args: Any) -> Any:
     """Run a read-only operation on a consistent snapshot.
 
-    If a write lands between its round trips, it is retried with all its reads prefetched together.
+    If a write commits between two of the operation's round trips, the operation is retried. The retry
+    prefetches all the earlier reads in one round trip.
     """
     earlier: Reads | None = None
     for _ in range(_TRIES_MAX):
@@ -46,6 +47,6 @@ def run_query(database: Database, query: Verb, *args: Any) -> Any:
 
 
 def run_large_query(database: Database, query: Verb, *args: Any) -> Any:
-    """Run a large query without caching. The caller must block writes with `held`."""
+    """Run a large query without caching its rows. The caller must block writes with `store_locks.held()`."""
     reads = Reads(database, keep=False)
     return query(D1Snapshot(reads), database.runtime, *args)

@@ -1,4 +1,4 @@
-"""Fetches and caches an attempt's reads from D1, in as few round trips as possible."""
+"""Fetches and caches the rows that an operation reads from D1, in as few round trips as possible."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ _CONSTANT_ZERO: Final = "select 0 as value"  # a constant result, which needs no
 
 
 class Reads:
-    """The cached reads of one attempt. They form a consistent snapshot if `is_consistent` is True."""
+    """A cache of the rows read during one attempt to run an operation.
+
+    The rows form a consistent snapshot if `is_consistent` is True.
+    """
 
     def __init__(self, database: Database, requests: Sequence[object] = (), *, keep: bool = True) -> None:
         """Create the cache. `requests` are used to predict reads, and `keep=False` disables caching."""
@@ -48,7 +51,7 @@ class Reads:
 
     @property
     def now(self) -> int:
-        """The timestamp of the first round trip. Makes one if there has been none."""
+        """The timestamp of the first round trip to D1. Makes a round trip if there has been none yet."""
         if not self._now:
             self._request([])
         return self._now
@@ -60,7 +63,7 @@ class Reads:
 
     @property
     def used_reads(self) -> list[Read]:
-        """The reads used so far, to prefetch for a retry."""
+        """The reads that the operation has used so far. A retry prefetches them."""
         return [read for read in self.used if read.name not in _IMMUTABLE]
 
     def read(self, name: str, params: dict[str, object]) -> Read:
@@ -86,16 +89,20 @@ class Reads:
         return list(rows)  # the caller may change its list
 
     def prefetch(self, reads: Iterable[Read]) -> None:
-        """Fetch likely reads in one round trip. If they are too large, each is fetched when needed."""
+        """Fetch likely reads in one round trip.
+
+        If the combined result is too large, nothing is prefetched and each read is fetched when it is needed.
+        """
         if wanted := list(islice(dict.fromkeys(reads), _PREFETCHED_READS_MAX)):
             with suppress(TooLarge):
                 self._request(wanted)
 
     def repeat(self, earlier: Reads, guessed: Iterable[Read]) -> None:
-        """Prefetch for a retry of a read-only operation, so that it needs only this round trip.
+        """Prefetch the reads of the `earlier` attempt, so that a retried query needs only one round trip.
 
-        A read whose values depend on the time is served with the cutoff of the `earlier` attempt. Otherwise
-        every attempt would need a second round trip for it, and any write in between would fail that attempt.
+        Some reads have a parameter that is computed from the current time. The retry reuses the earlier
+        attempt's value for such a parameter. Otherwise the read would never match a prefetched read and would
+        need a second round trip. Any write between the two round trips would then fail the retry.
         """
         self._earlier = earlier
         self.prefetch([*guessed, *earlier.used_reads])
@@ -122,7 +129,10 @@ class Reads:
             raise self._failure
 
     def _earlier_equivalent(self, read: Read) -> Read:
-        """Return the earlier attempt's read that differs only by the elapsed time, or `read` if none does."""
+        """Return the equivalent of `read` from the previous attempt, or `read` itself if there is none.
+
+        Two reads are equivalent if they differ only in timestamps, and only by the time between the attempts.
+        """
         if self._earlier is None or not self._now:
             return read
         passed = self._now - self._earlier._now
@@ -135,7 +145,7 @@ class Reads:
         return read
 
     def _fetch(self, read: Read) -> None:
-        """Fetch a read together with those that are likely to follow it."""
+        """Fetch the rows of `read`. The same round trip prefetches the reads that are likely to follow."""
         statement = self._database.prepared[read.name]
         if self._keeps and read.name not in _IMMUTABLE:
             while likely := self._ahead.likely_after(read, statement.params, self._results):
@@ -191,7 +201,7 @@ class Reads:
         self._keep(statement, read, rows)
 
     def _round_trip(self, batch: list[BoundStatement], *, immutable: bool = False) -> list[list[list[Any]]]:
-        """Run statements, and record the clock and commit counter that they saw."""
+        """Run statements in one round trip, and record the database's current clock and commit counter."""
         first, *results = self._send(
             [bind_values(self._opening.text, (self._database.clock.scripted(),)), *batch]
         )
@@ -230,7 +240,10 @@ class Reads:
         return Part(f"(select {value} from ({text}) limit 1)", self._values(of.read))
 
     def _known(self, read: Read, found: dict[Read, list[Any]]) -> Read | None:
-        """Return the read with its `ColumnOf` values resolved, or None if a source returned no row."""
+        """Return a copy of `read` with each `ColumnOf` parameter replaced by the value that it refers to.
+
+        Return None if a `ColumnOf` refers to a read that returned no row.
+        """
         values: list[object] = []
         for value in read.values:
             if not isinstance(value, ColumnOf):

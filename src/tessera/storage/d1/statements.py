@@ -1,7 +1,8 @@
 """Translates catalogue statements, parameters and results for D1.
 
-D1 treats every JSON number as a double. Integers are therefore sent as text and cast, and those that may
-exceed a double's precision are returned as text. Bytes are sent as hex and returned as base64.
+D1 treats every JSON number as a double. Integer parameters are therefore sent as text and cast in SQL.
+Integer results are returned as text if they may exceed a double's precision. Bytes are sent as hex and
+returned as base64.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ class BoundStatement(NamedTuple):
         return bool(_SURE.match(self.text)) and " on conflict " not in self.text
 
     def moved(self, by: int) -> str:
-        """Return the text with its placeholder numbers increased by `by`."""
+        """Return the SQL text with `by` added to each placeholder number. If `by` is 2, `?1` becomes `?3`."""
         return _PLACE.sub(lambda found: f"?{int(found[1]) + by}", self.text) if by else self.text
 
 
@@ -104,7 +105,7 @@ def is_wide(column: str) -> bool:
 
 
 def select_expression(column: str) -> str:
-    """Return the select expression for a column, casting wide integers to text."""
+    """Return the SQL that selects a column, cast to text if its integers may exceed a double's precision."""
     return f"cast({column} as text) as {column}" if is_wide(column) else column
 
 
@@ -121,7 +122,7 @@ def decode_row(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
 
 
 class Prepared:
-    """A catalogue statement for D1, with its row decoder and the SQL that detects a changed result."""
+    """A catalogue statement adapted for D1. It decodes rows, and builds SQL to detect changed rows."""
 
     __slots__ = (
         "_compared_as",
@@ -200,11 +201,15 @@ class Prepared:
         return found
 
     def size(self) -> str:
-        """Return an expression for the bytes of all the rows that the statement returns."""
+        """Return an SQL expression that estimates the total size of the statement's result, in bytes."""
         return f"(select total({self.row_size}) from ({self.text}))"
 
     def is_now(self, limit: int = -1, offset: int = 0) -> str:
-        """Return an expression that joins the sorted fingerprints of a range of rows, or is null if empty."""
+        """Return an SQL expression that summarizes the statement's current result, to detect changed rows.
+
+        Each row is reduced to a fingerprint, which is a string built from `compared_columns`. The expression
+        sorts the fingerprints, applies `limit` and `offset`, and joins them. It is null if there are no rows.
+        """
         fingerprint = " || ',' || ".join(
             _FINGERPRINT[self._compared_as[field]].format(field) for field in self.compared_columns
         )
@@ -214,9 +219,10 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return a condition that checks many reads of this statement at once.
+        """Return an SQL condition that checks that many reads of this statement still return the same rows.
 
-        Its parameter is a JSON array with one array per read: the read's values, then the expected `is_now`.
+        The condition takes one parameter, a JSON array with an inner array for each read. An inner array
+        holds the read's parameter values, followed by the value that the `is_now` expression should have.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
@@ -225,7 +231,7 @@ class Prepared:
         )
 
     def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
-        """Return the sorted fingerprints of rows that were read, as `is_now` computes them."""
+        """Return a sorted list with one comparison string per row, in the format that `is_now` uses."""
         fields = [(field, self._compared_as[field]) for field in self.compared_columns]
         return sorted(
             ",".join(_fingerprint(getattr(row, field), how) for field, how in fields) for row in rows_read
@@ -240,7 +246,7 @@ def _compared_as(row: type[Row], field: str, kind: type) -> str:
 
 
 def _fingerprint(value: int | str | None, how: str) -> str:
-    """Format a value as its expression in `_FINGERPRINT` does."""
+    """Format a value exactly as the SQL expression `_FINGERPRINT[how]` would format it in the database."""
     if how == "text":
         return json_text(None if value is None else str(value))
     if value is None:
@@ -249,16 +255,20 @@ def _fingerprint(value: int | str | None, how: str) -> str:
 
 
 def row_size(columns: Sequence[str], column_count: int) -> str:
-    """Return an expression that estimates a row's bytes in a result, given its variable-length columns."""
+    """Return an SQL expression that estimates the size of one result row, in bytes.
+
+    `columns` names the variable-length columns, and `column_count` is the number of all columns.
+    """
     # D1 passes each byte of a stored file to the Worker as a number.
     lengths = (f"ifnull(octet_length({entry}), 0){' * 3' if entry == 'bytes' else ''}" for entry in columns)
     return " + ".join([str(_COLUMN_BYTES * column_count), *lengths])
 
 
 def first_page(query: str, values: Sequence[object], size: str) -> list[BoundStatement]:
-    """Return a statement that counts a query's rows, and one that returns as many as fit in a result.
+    """Return two statements: the first counts a query's rows, and the second fetches the first page of rows.
 
-    At least one row is returned. `size` comes from `row_size`.
+    The page has as many rows as fit in one D1 result, but at least one. `size` is an expression from
+    `row_size`.
     """
     sizes = f"select {size} as size from ({query})"
     running = f"select sum(size) over (rows unbounded preceding) as size from ({sizes})"
@@ -270,7 +280,7 @@ def first_page(query: str, values: Sequence[object], size: str) -> list[BoundSta
 
 
 def _kinds(row: type[Row]) -> dict[str, type]:
-    """Return each field's type, ignoring `| None`.
+    """Return the types of a row class's fields, keyed by field name and ignoring `| None`.
 
     This parses the annotation strings instead of evaluating them, because a field name may shadow a type.
     """
@@ -307,7 +317,10 @@ def as_rows(args: Sequence[Sequence[object]]) -> str:
 
 
 def pieces(rows_given: Sequence[tuple[object, ...]]) -> Iterator[list[tuple[object, ...]]]:
-    """Split rows into lists whose JSON fits in a D1 value. Large or binary rows get a list each."""
+    """Split rows into lists that each fit in one D1 parameter when encoded as JSON.
+
+    A row that is too large for that, or that contains bytes, is put in a list of its own.
+    """
     return chunks(rows_given, _json_bytes, D1_JSON_BYTES_MAX)
 
 
@@ -318,7 +331,10 @@ def _json_bytes(row: tuple[object, ...]) -> int:
 
 
 def chunks(items: Iterable[Item], size: Callable[[Item], int], size_max: int) -> Iterator[list[Item]]:
-    """Split items, in order, into lists of at most `size_max`. An item that exceeds it gets its own list."""
+    """Split items, in order, into lists whose total `size` is at most `size_max`.
+
+    An item that is larger than `size_max` is put in a list of its own.
+    """
     chunk: list[Item] = []
     total = 0
     for item in items:
@@ -333,7 +349,10 @@ def chunks(items: Iterable[Item], size: Callable[[Item], int], size_max: int) ->
 
 
 def combined(terms: Iterable[BoundStatement]) -> Iterator[tuple[list[str], list[object]]]:
-    """Group expressions so that each group fits in one statement. Yields their texts and their values."""
+    """Split SQL expressions into groups that each fit in one statement.
+
+    For each group, yield the expressions' SQL texts and their combined parameter values.
+    """
 
     def percent_of_statement(term: BoundStatement) -> int:
         return max(_TERM_PERCENT_MIN, len(term.values), len(term.text) // 1_000 + 1)
@@ -349,7 +368,7 @@ def combined(terms: Iterable[BoundStatement]) -> Iterator[tuple[list[str], list[
 
 @cache
 def prepared() -> Mapping[str, Prepared]:
-    """Return the statements of the store and of this engine, loaded once per process."""
+    """Return the features' statements and the D1 engine's own, keyed by name. Loaded once per process."""
     statements = {**catalogue.load(dialect=catalogue.D1), **catalogue.load(("storage/d1",), catalogue.D1)}
     return {name: Prepared(statement) for name, statement in statements.items()}
 
@@ -367,7 +386,10 @@ def _for_one_row() -> Mapping[str, Prepared]:
 
 
 def for_one_row(name: str, values: Sequence[object]) -> BoundStatement:
-    """Return a single-row write. `values` are in the parameter order of the D1 statement."""
+    """Return the named write statement, bound for a single row.
+
+    `values` must be in the parameter order of the statement's D1 version, even if that version is multi-row.
+    """
     statement = prepared()[name]
     if statement.as_rows:
         args = dict(zip(statement.params, values, strict=True))

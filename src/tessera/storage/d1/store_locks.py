@@ -25,9 +25,9 @@ class Hold(IntEnum):
 
 @contextmanager
 def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
-    """Hold a store lock and keep renewing it.
+    """Hold a store lock for the duration of a `with` block, renewing the lock in the background.
 
-    Raises `Unavailable` on entry if another process has the lock, and on exit if it expired in the meantime.
+    Raises `Unavailable` on entry if another process has the lock, and on exit if the lock has expired.
     """
     if not _acquire(database, "hold", hold):
         raise Unavailable("another process is copying or verifying this store: wait for it", definite=True)

@@ -42,10 +42,10 @@ class OperationLog:
         self._saved: set[int] = set()  # the serials of the tasks that those writes save
 
     def write(self, name: str, rows: list[tuple[object, ...]], serials: Sequence[int] = ()) -> None:
-        """Buffer a write, merging it with the previous ones where possible.
+        """Buffer a write, merging it with the preceding writes where possible.
 
-        `serials` are the tasks that it saves. They limit merging, because a statement can update a row only
-        once.
+        `serials` are the row numbers of the tasks that this write saves. Two writes that save the same task
+        are not merged, because one statement can update a row only once.
         """
         group = next((names for names in _MERGED if name in names), frozenset())
         if not (self._merging.keys() <= group and self._saved.isdisjoint(serials)):
@@ -59,13 +59,13 @@ class OperationLog:
             self._merging[name] = self.writes[-1]
 
     def write_any(self, name: str, rows: list[tuple[object, ...]]) -> None:
-        """Buffer a write whose rows are allowed to change nothing."""
+        """Buffer a write that is not required to change any row."""
         self._merging, self._saved = {}, set()
         self.writes.append(Write(name, rows, may_be_noop=True))
 
 
 class D1Transaction(RemoteTransaction):
-    """One operation's view of the store, which records its reads and buffers its writes."""
+    """The `Transaction` of one operation on D1. It records the operation's reads and buffers its writes."""
 
     __slots__ = ("_overdue_max", "_reads", "decided")
 

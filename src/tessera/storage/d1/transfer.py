@@ -50,7 +50,10 @@ _BUT_MARK: Final = f"where name <> '{MARK}'"
 def pages(
     database: Database, table: Table, start: Row | None = None, among: str | None = None
 ) -> Iterator[list[Row]]:
-    """Yield pages of a table's rows after key `start`, in key order. The query `among` restricts the rows."""
+    """Yield a table's rows in pages, in key order, starting after the key `start`.
+
+    The SQL query `among`, if given, selects the rows to include.
+    """
     columns = ", ".join(map(select_expression, table.columns))
     size, most = row_size(table.columns, len(table.columns)), _ROWS_PER_PAGE
     while True:
@@ -163,7 +166,10 @@ class D1Target(_Endpoint):
         self._write([bind_values("delete from meta where name = ?1", (MARK,))])
 
     def _delete_statements(self) -> list[BoundStatement]:
-        """Return statements that delete the copied data but keep the marker, in reverse foreign key order."""
+        """Return statements that delete the copied data, in reverse foreign key order.
+
+        The row that marks the copy as incomplete is kept.
+        """
         named = [*DERIVED, *(table.name for table in reversed(large_tables()))]
         return [
             BoundStatement("pragma defer_foreign_keys = on"),
@@ -171,6 +177,9 @@ class D1Target(_Endpoint):
         ]
 
     def _write(self, batch: Sequence[BoundStatement]) -> None:
-        """Run statements in order, in several transactions if they are large: a move can resume anywhere."""
+        """Run statements in order, split over several transactions if they are too large for one.
+
+        Splitting is safe because an interrupted store move can resume from any point.
+        """
         for part in chunks(batch, lambda item: len(msgspec.json.encode(item)), REQUEST_BYTES_MAX // 2):
             self._database.ask(part)

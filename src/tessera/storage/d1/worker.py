@@ -138,7 +138,10 @@ class Worker:
         raise self._failure(response.status_code, _reason_of(response))
 
     def _failure(self, status: int, reason: str) -> Exception:
-        """Classify an error response. `reason` is empty unless the Worker itself sent it."""
+        """Return the exception for an HTTP error response.
+
+        `reason` is the Worker's error message. It is empty if the response came from another server.
+        """
         if _OVER_QUOTA.search(reason):
             return self._unavailable(
                 f"a Cloudflare quota is used up ({reason}); check the limits of your plan"
@@ -167,7 +170,7 @@ class Worker:
 
 
 def _reason_of(response: httpx.Response) -> str:
-    """Return the Worker's reason for an error response, or an empty string if another server sent it."""
+    """Return the Worker's error message from a response, or "" if the response came from another server."""
     try:
         return msgspec.json.decode(response.content, type=dict[str, str]).get("refused", "")
     except msgspec.MsgspecError:

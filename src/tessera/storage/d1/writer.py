@@ -1,8 +1,8 @@
 """Runs write operations on D1 with optimistic concurrency: read first, then send all writes in one batch.
 
-The batch starts with a commit marker, which shows whether it committed if the response is lost. Before each
-operation's writes, guards check that the rows it read are unchanged. A difference aborts the batch, and the
-operations are retried.
+The batch starts by writing a commit marker, a row that holds the batch's number. If the response is lost, the
+marker shows whether the batch committed. Before each operation's writes, guard statements check that the rows
+the operation read are unchanged. A changed row aborts the batch, and the operations are retried.
 
 Why: docs/decisions/d1.md#optimistic-transactions
 """
@@ -49,7 +49,7 @@ class Writer:
         self._overdue_max: int | None = None  # set while a full page of overdue tasks is too large to write
 
     def run(self, jobs: list[Job]) -> None:
-        """Run jobs and set their outcomes, which are durable on return."""
+        """Run jobs and set their outcomes. The outcomes are durable by the time this returns."""
         if len(jobs) > 1 and self._try(jobs):
             return
         for _, similar in grouped(jobs):
@@ -58,9 +58,10 @@ class Writer:
                     self._run_alone(job)
 
     def _try(self, jobs: list[Job]) -> bool:
-        """Run jobs in a shared batch. Return True if all have an outcome.
+        """Try to run jobs in a shared batch. Return True if every job now has an outcome.
 
-        Otherwise `jobs` is reduced to the unfinished ones, which have had no effect.
+        Otherwise, remove the finished jobs from the `jobs` list and return False. The remaining jobs have had
+        no effect.
         """
         left, again, backoff = jobs, list[Read](), self._database.backoff()
         for _ in range(_TRIES_TOGETHER):
@@ -86,7 +87,10 @@ class Writer:
         return False
 
     def _run_alone(self, job: Job) -> None:
-        """Run one job until it has an outcome. Each transaction that it needs has its own retry budget."""
+        """Run one job until it has an outcome.
+
+        If the job needs several transactions, the retry limits apply to each transaction separately.
+        """
         try:
             job.outcome = AGAIN
             while job.outcome is AGAIN:
@@ -100,7 +104,11 @@ class Writer:
             self._overdue_max = None
 
     def _commit_next(self, job: Job) -> None:
-        """Commit a job, or overdue work that it found, retrying after conflicts and outages."""
+        """Commit a job's next transaction, retrying after conflicts and outages.
+
+        The transaction holds either the job's own writes or overdue work, such as expiring leases, that must
+        come first.
+        """
         backoff, conflicts, again = self._database.backoff(), Conflicts(), list[Read]()
         while True:
             try:
@@ -121,7 +129,10 @@ class Writer:
                 again = self._reads.used_reads
 
     def _shrink(self, job: Job, error: TooLarge) -> None:
-        """Halve the work of the next attempt. Raises `InvalidRequest` if it cannot be divided."""
+        """Halve the amount of work in a job's next attempt, because the last attempt was too large for D1.
+
+        Raises `InvalidRequest` if the work cannot be divided further.
+        """
         if self._settled and self._overdue_max != 1:
             self._overdue_max = (self._overdue_max or OVERDUE_BATCH_MAX) // 2
         elif (smaller := self._smaller_request(job)) is not None:
@@ -166,7 +177,11 @@ class Writer:
         self._reads.raise_failure()
 
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-        """Run an operation. If it reports overdue work, process that in this batch and retry in the next."""
+        """Run an operation and return its outcome.
+
+        If the operation raises `Overdue`, process the overdue work in this batch. If that writes anything,
+        return `AGAIN` so that the operation is retried in the next batch.
+        """
         backlog, job.backlog = job.backlog, None
         passed_over = set() if backlog is None else backlog.passed_over
         for _ in range(OVERDUE_ROUNDS_MAX):
@@ -220,7 +235,10 @@ class Writer:
                 self._pending.after.append(lambda: watch(news))
 
     def _store(self) -> None:
-        """Send the batch and return once it is committed. After `NoResponse`, it can never commit."""
+        """Send the buffered writes as one batch, and return once the batch is committed.
+
+        If this raises `NoResponse`, the batch was not committed and never will be.
+        """
         self._number += 1
         batch = list(self._batch())
         try:
@@ -235,7 +253,11 @@ class Writer:
                 raise
 
     def _batch(self) -> Iterator[BoundStatement]:
-        """Yield the commit marker, each operation's guards and writes, and then the counts and events."""
+        """Yield the statements of the batch to commit.
+
+        First comes the commit marker, which identifies the batch. Each operation's checks and writes follow.
+        The task counts and events come last.
+        """
         yield bind_named("leave_mark", writer=self._name, number=self._number)
         yield guards.require(Part("changes() = 1", ()), guards.MARK)
         for decided in self._decided:
@@ -286,7 +308,7 @@ class Writer:
             yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
     def _was_committed(self) -> bool:
-        """Return True if the last batch was committed. If not, ensure that it never can be.
+        """Return True if the last batch was committed. Otherwise, prevent it from committing later.
 
         Raises `Unavailable` if the database does not respond in time.
         """

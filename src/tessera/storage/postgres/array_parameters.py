@@ -1,6 +1,6 @@
 """Encodes rows for multi-row statements, as one PostgreSQL array literal per column.
 
-The server parses arrays in half the time that it needs for the same rows as JSON.
+The server parses arrays twice as fast as it parses the same rows in JSON.
 
 Why: docs/decisions/postgres.md#rows-are-sent-as-arrays
 """
@@ -38,7 +38,8 @@ def _array(column: tuple[object, ...]) -> str | None:
 def _texts(column: Sequence[str | None]) -> str:
     """Format strings as a quoted and escaped array literal.
 
-    For speed, they are escaped in one pass, joined by NUL, which PostgreSQL text cannot contain.
+    For speed, the strings are joined with NUL and escaped in one pass. NUL is a safe separator because
+    PostgreSQL text cannot contain it.
     """
     if None in column:
         return "{" + ",".join(["NULL" if text is None else _texts([text])[1:-1] for text in column]) + "}"

@@ -1,4 +1,4 @@
-"""Batches a transaction's statements into round trips, and checks that the rows it reads are locked.
+"""Batches a transaction's statements into round trips, and checks that every row read is locked.
 
 Writes are queued and sent with the next round trip.
 """
@@ -52,7 +52,7 @@ class Batching:
         return self._rows(self.database.prepared[name], params)
 
     def write(self, name: str, params: dict[str, object]) -> None:
-        """Queue a write. The commit checks that it changed a row."""
+        """Queue a write statement. Before the commit, the writer checks that the statement changed a row."""
         statement = self.database.prepared[name]
         if statement.as_rows:
             self._write_rows(statement, [tuple(params[param] for param in statement.params)])
@@ -61,7 +61,7 @@ class Batching:
         self._forget(name)
 
     def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
-        """Queue a write for each of `rows`. If `must_change` is False, a write may change nothing."""
+        """Queue a write for each of `rows`. If `must_change` is True, each write must change a row."""
         statement = self.database.prepared[name]
         values = attrgetter(*statement.params)
         if statement.as_rows:
@@ -107,7 +107,10 @@ class Batching:
         return rows
 
     def cache_read(self, read: Read, rows: list[Any]) -> None:
-        """Cache the rows of a read, and of the reads that they imply, until the next write or lock."""
+        """Cache the rows of a read until the next write or lock.
+
+        Also cache the results of any other reads that can be derived from these rows.
+        """
         self.seen[read] = rows
         if rows and (implied := self.database.hints.implied_reads.get(type(rows[0]))) is not None:
             self.seen.update(implied(rows))
@@ -141,7 +144,10 @@ class Batching:
             self.missing.add_statement((statement.name, bound), statement.lock)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
-        """Record the tasks in `rows` that are unlocked or newer than the transaction's timestamp."""
+        """Add tasks to `missing` if they are not locked, or were updated after the transaction's timestamp.
+
+        `rows` are the task rows that the statement `name` returned.
+        """
         if name in self.database.hints.skip_locked:
             self.locked.update(row.serial for row in rows)
         unlocked = [row.serial for row in rows if row.serial not in self.locked]
@@ -154,5 +160,5 @@ class Batching:
         return Read(name, self.prepared(name).bind(params))
 
     def recall(self, name: str, /, **params: object) -> Any:
-        """Return the cached row of a statement, or None."""
+        """Return the row cached for the named statement and these parameters, or None."""
         return self.cache.get(name, {}).get(self.prepared(name).bind(params))

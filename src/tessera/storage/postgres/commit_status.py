@@ -19,10 +19,11 @@ _PAUSE_SECONDS = 0.2
 
 
 def committed(database: Database, writer: str, number: int) -> bool:
-    """Return True if a writer's transaction is committed and on disk. If not, it can never commit.
+    """Return True if the writer's transaction `number` is committed and on disk.
 
-    Each transaction stores its number in the `marks` table, so this also works after a restart or failover.
-    Raises `UnknownOutcome` if the database does not respond in time.
+    False means that the transaction did not commit and never will. Each transaction stores its number in the
+    `marks` table, so the check also works after a restart or failover. Raises `UnknownOutcome` if the
+    database does not respond in time.
     """
     until = database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
     while True:

@@ -79,7 +79,11 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         return super().wait(_watched(gen, interval, self), interval, timeout)
 
     def finish_setup(self, dsn: Dsn, process: int) -> None:
-        """Allow slow queries while the server is alive, and record whether the server accepts writes."""
+        """Finish setting up a new connection, and record whether the server accepts writes.
+
+        From now on, the connect timeout no longer applies: a query may be slow as long as the server is
+        alive.
+        """
         self.process = process
         self.on_silence = self.check_alive
         self._was_writable = not self._is_read_only()
@@ -92,9 +96,10 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         )
 
     def check_alive(self, seconds: float) -> None:
-        """Every ten seconds, raise an error if the server does not respond to a new connection either.
+        """Raise an error if the server is frozen or unreachable.
 
-        A server that is merely slow still responds. One that does not is frozen or unreachable.
+        `seconds` is how long a query has been waiting. After every ten seconds of waiting, this opens a test
+        connection. A server that is merely slow still responds to the test connection.
         """
         if round(seconds / _POLL_SECONDS) % round(DATABASE_WAIT_SECONDS_MAX / _POLL_SECONDS):
             return
@@ -139,7 +144,11 @@ def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[R
 
 
 def _check_connect_timeout(seconds: float) -> None:
-    """Time out a new connection. An exhausted pooler accepts clients but makes their queries wait."""
+    """Raise an error if a new connection has waited too long for a response.
+
+    A connection pooler that has no free server connections still accepts clients, but makes their queries
+    wait.
+    """
     if seconds > CONNECT_SECONDS_MAX:
         raise psycopg.OperationalError(
             f"the server accepted the connection but did not respond for {CONNECT_SECONDS_MAX} s; "
@@ -155,7 +164,7 @@ class FlagDumper(Int8Dumper):
 
 
 class Lost(Exception):
-    """The connection was lost, and its open transaction with it."""
+    """The connection was lost, and so was its open transaction."""
 
 
 class UnknownOutcome(Unavailable):
@@ -244,11 +253,12 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
 
 
 def _session_of(connection: Connection) -> Session:
-    """Return a new connection's session details, rejecting a pooler in transaction mode.
+    """Return a new connection's session details, or raise `Unavailable` behind a transaction-mode pooler.
 
-    Such a pooler would mix up the settings, prepared statements and locks of its clients. A pooler reports a
-    process id that differs from the server's, and in transaction mode repeated queries reach different
-    sessions. `Database` handles a pool with only one server connection.
+    Such a pooler would mix up the settings, prepared statements and locks of its clients. Any pooler reports
+    a process id that differs from the server's. If the ids differ, the session query is repeated, because in
+    transaction mode the repeats reach different sessions. That test misses a pool with only one server
+    connection, which `Database` detects instead.
     """
     sql = ENGINE["session"].text
     rows = [connection.execute(sql, prepare=False).fetchone()]
@@ -261,7 +271,7 @@ def _session_of(connection: Connection) -> Session:
 
 
 def _unreachable(dsn: Dsn, error: psycopg.Error) -> Unreachable:
-    """Build an `Unreachable` error. The host and cause go in `inside`, which only the operator sees."""
+    """Build an `Unreachable` error. The host and cause go in its `inside` field, which only operators see."""
     detail = " ".join(dsn.cleaned(str(error)).split())
     return Unreachable("the database cannot be reached; try again", definite=True, inside=detail)
 
@@ -269,8 +279,9 @@ def _unreachable(dsn: Dsn, error: psycopg.Error) -> Unreachable:
 def may_be_starting(dsn: Dsn) -> bool:
     """Return True if an unreachable database may be available soon.
 
-    That is the case if it does not respond, is starting, or does not accept writes yet. A rejected user or an
-    unknown database is permanent. This blocks all threads, so call it only at startup.
+    That is the case if the server does not respond, is starting, or does not accept writes yet. A rejected
+    user or an unknown database name is a permanent error. This call blocks all threads, so use it only at
+    startup.
     """
     if pq.PGconn.ping(dsn.conninfo.encode()) != pq.Ping.OK:
         return True
@@ -316,7 +327,10 @@ def conflict_of(error: Exception) -> Exception:
 
 
 def translate_error(error: Exception) -> TesseraError:
-    """Convert an unexpected exception to the error that the caller sees. Nothing was changed."""
+    """Convert an unexpected exception to the error that the caller sees.
+
+    The failed operation must not have changed anything.
+    """
     if isinstance(error, psycopg.DataError) and _is_of_nul(error):
         return InvalidRequest("a string contains U+0000, which PostgreSQL cannot store: remove it")
     if isinstance(error, errors.UntranslatableCharacter | errors.CharacterNotInRepertoire):
@@ -330,7 +344,10 @@ def translate_error(error: Exception) -> TesseraError:
 
 
 def _is_of_nul(error: psycopg.DataError) -> bool:
-    """Return True if the client or the server, in any locale, rejected U+0000 in text or JSON."""
+    """Return True if the error was caused by U+0000 in text or JSON.
+
+    This recognizes errors from both the client and the server, in any locale.
+    """
     primary, detail = error.diag.message_primary or "", error.diag.message_detail or ""
     return "NUL" in str(error) or "\\u0000" in detail or primary.endswith(": 0x00")
 

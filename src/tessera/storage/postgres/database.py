@@ -69,10 +69,11 @@ class Database:
         self._check_pooler()
 
     def _check_pooler(self) -> None:
-        """Reject a transaction-mode pooler that has only one server connection.
+        """Raise `Unavailable` if connected to a transaction-mode pooler that has only one server connection.
 
-        Its clients would share settings, prepared statements and subscriptions. Behind such a pooler, a
-        second connection gets the same session as the idle first one. `connect` detects larger pools.
+        The pooler's clients would share settings, prepared statements and subscriptions. To detect such a
+        pooler, open a second connection while the first is idle, and check whether both get the same session.
+        `connect` detects larger pools.
         """
         connection, session = self._spare[0]
         if connection.info.backend_pid == session.process:
@@ -97,9 +98,9 @@ class Database:
         connection.cursor_factory, connection.prepare_threshold = psycopg.RawCursor, 0
 
     def read_clock(self) -> None:
-        """Initialize this process's clock from the database's, so that it advances even without queries.
+        """Set this process's clock from the database's clock, so that time advances even without queries.
 
-        Each transaction still accounts for the latest stored timestamp.
+        This ignores the latest timestamp in the store, because each transaction checks that timestamp itself.
         """
         scripted: dict[str, object] = {"scripted": self.clock.scripted()}
         opening = self.prepared["opening"].one(self._spare[0][0].execute, scripted)

@@ -1,12 +1,13 @@
 """Ensures that results survive a power cut and, with synchronous replication, a failover.
 
-Transactions commit asynchronously, so that the event log's lock is never held during a disk sync. Before
-returning a result that depends on unsynced data, including its own writes, a thread runs an empty synchronous
-transaction. Concurrent waiters on all nodes share that sync.
+Transactions commit asynchronously, so that the event log's lock is never held during a disk sync. A result
+may therefore depend on data that is not on disk yet, including the transaction's own writes. Before returning
+such a result, a thread forces a sync by running an empty synchronous transaction. Threads on all nodes that
+wait at the same time share that sync.
 
 PostgreSQL waits for a standby indefinitely. Tessera cancels the wait after a timeout and stops writing until
-a standby confirms again. Otherwise, claims whose leases are never delivered would use up their tasks'
-attempts.
+a standby confirms again. Otherwise claims would keep committing without their leases ever reaching a worker,
+and each such claim would use up one of the task's attempts.
 
 Why: docs/decisions/postgres.md#locks-are-released-before-the-disk-sync
 """
@@ -50,7 +51,7 @@ class Disk:
         return pipeline.enqueue(self._reached)
 
     def is_safe(self, wal_position: PendingResult) -> bool:
-        """Return True if everything that was visible at the queried WAL position is durable."""
+        """Return True if all data is durable up to `wal_position`, which comes from `query_position`."""
         reached = wal_position.only()
         if reached.flushed >= reached.written:
             self._is_safe_to(reached)
@@ -59,10 +60,10 @@ class Disk:
     def await_durable(
         self, pipeline: Pipeline, wal_position: PendingResult, opening: Opening, seconds: float | None = None
     ) -> None:
-        """Wait until the data that a transaction read is durable, after `is_safe` returned False.
+        """Wait until the data that a transaction read is durable. Call this if `is_safe` returned False.
 
-        Without a confirming standby, the data still counts as durable if the store has not changed since the
-        last confirmed commit.
+        If no standby is confirming commits, the data still counts as durable, provided that the store has not
+        changed since the last confirmed commit.
         """
         marks = wal_position.only().marks
         is_known = marks is not None and marks == self._safe_marks
@@ -78,7 +79,7 @@ class Disk:
         """Make all earlier commits durable, in the same round trip as any queued statements.
 
         Raises `UnknownOutcome` if no standby confirms within `seconds` (default: 10), or if the database
-        stops waiting for one. The commits are then on one disk only.
+        stops waiting for a standby. The commits are then only on the primary's disk.
         """
         pipeline.connection.warnings.clear()
         with self.bounded(pipeline.connection, seconds):
@@ -100,7 +101,10 @@ class Disk:
                 self._safe_marks = reached.marks
 
     def expects_confirmation(self, opening: Opening) -> bool:
-        """Return True if a transaction's writes are likely to be confirmed. If not, call `confirm`."""
+        """Return True unless a synchronous standby is required and seems unable to confirm commits.
+
+        If this returns False, call `confirm` before committing any writes.
+        """
         self._confirms_unseen = self._confirms_unseen and bool(opening.unseen)
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))
 
@@ -116,8 +120,8 @@ class Disk:
     def bounded(self, connection: Connection, seconds: float | None = None) -> Iterator[None]:
         """Limit how long a commit on `connection` waits for a standby.
 
-        The limit is `seconds`, or less while the store is closing. The wait is then cancelled, and the
-        database warns that the commit is on one disk only.
+        The limit is `seconds`, or less while the store is closing. At the limit, the wait is cancelled, and
+        the database warns that the commit is only on the primary's disk.
         """
         usual, ended_at = connection.on_silence, 0.0
         patience = DATABASE_WAIT_SECONDS_MAX if seconds is None else seconds
@@ -138,7 +142,10 @@ class Disk:
             connection.on_silence = usual
 
     def _end_wait(self, waiting: Connection) -> None:
-        """Cancel a connection's wait from a second connection, because libpq's own cancel has no timeout."""
+        """Cancel the `waiting` connection's wait for a standby.
+
+        This uses a second connection, because libpq's own cancel request has no timeout.
+        """
         try:
             connection, _ = connect(self._dsn)
             with connection:

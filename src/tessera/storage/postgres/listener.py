@@ -26,8 +26,9 @@ log = logging.getLogger("tessera.storage")
 class Listener:
     """A thread that passes commit notifications to a callback.
 
-    It reports that anything may have changed whenever it may have missed a notification, and after a few idle
-    seconds. A transaction-mode pooler delivers no notifications, so behind one only that timer would remain.
+    Whenever a notification may have been missed, the thread tells the callback that anything may have
+    changed. It does the same after a few seconds without notifications. A transaction-mode pooler delivers no
+    notifications, so behind such a pooler the callback would get only these periodic calls.
     """
 
     def __init__(self, database: Database, callback: Callable[[CommitSummary], None]) -> None:
@@ -101,7 +102,10 @@ class Listener:
 
 
 def _readable(files: list[int], seconds: float) -> set[int]:
-    """Wait for readable descriptors and return them. Unlike `select`, this works above descriptor 1023."""
+    """Wait until any of the file descriptors is readable, and return the readable ones.
+
+    Unlike `select`, this supports descriptor numbers above 1023.
+    """
     with selectors.DefaultSelector() as selector:
         for file in files:
             selector.register(file, selectors.EVENT_READ)

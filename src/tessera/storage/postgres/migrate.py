@@ -1,11 +1,11 @@
 """Creates and upgrades the schema of a PostgreSQL store. Safe when several nodes start concurrently.
 
-A new database gets `schema_postgres.sql` plus the migrations after the version on its first line. An older
-store gets its missing migrations. Everything runs in one transaction under an advisory lock, so a second node
-finds nothing to do.
+The first line of `schema_postgres.sql` names a schema version. A new database gets that file plus all later
+migrations. An older store gets its missing migrations. Everything runs in one transaction under an advisory
+lock, so a second node waits and then finds nothing to do.
 
-Migrations are additive and share SQLite's version numbers. The first one contains the whole schema at the
-time PostgreSQL support was added.
+Migrations are additive and share SQLite's version numbers. The first migration contains the whole schema as
+it was when PostgreSQL support was added.
 """
 
 from __future__ import annotations
@@ -48,8 +48,8 @@ def migrate(
 ) -> None:
     """Create or upgrade the schema, or raise `Unavailable` if the database is not a compatible store.
 
-    The connection must not be in a transaction. Unless `whole` is False, an incomplete copy from a store move
-    is rejected too.
+    The connection must not be in a transaction. If `whole` is True, also reject an incomplete copy left by an
+    unfinished `tessera migrate-store`.
     """
     known = migrations(directory)
     with connection.transaction():
@@ -67,7 +67,7 @@ def migrate(
 
 
 def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
-    """Return all migrations in version order. Those without a PostgreSQL version come from SQLite's."""
+    """Return all migrations in version order. If a version has no PostgreSQL file, use SQLite's file."""
     own = migrate_files.files_in(directory)
     apart = {version for version, *_ in own}
     common = [

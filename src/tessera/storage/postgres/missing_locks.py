@@ -1,9 +1,11 @@
 """Collects the locks that an operation turns out to need while it reads.
 
-An operation may act only on rows that were locked before it started to read. If it reads any other row, the
-run is discarded, the row is locked and the operation runs again. Stopping at every such row would cost one
-run per row. So only the first run stops early, because most operations need a single lock. A later run
-continues until it tries to write, return or raise, and all the locks it missed are then taken together.
+An operation may act only on rows that were locked before it started to read. If it reads any other row, that
+run of the operation is discarded, the row is locked and the operation runs again.
+
+The first run stops at the first unlocked row, because most operations need only one lock. Later runs do not
+stop there, since that would cost one run per row. They continue until the operation tries to write, return or
+raise. All the missing locks are then taken together.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
@@ -18,11 +20,11 @@ LockKey = tuple[str, tuple[object, ...]]  # the reading statement's name and the
 
 
 class Unlocked(Exception):
-    """Aborts a run that has read rows which its transaction has not locked."""
+    """Raised to abort an operation that has read unlocked rows, so that it can run again with the locks."""
 
 
 class MissingLocks:
-    """The locks that one run of an operation needed but did not hold. Falsy while the run is valid."""
+    """The locks that one run of an operation needed but did not hold. Falsy if no rerun is needed."""
 
     __slots__ = ("_stop_early", "not_before", "serials", "statements")
 
@@ -36,7 +38,11 @@ class MissingLocks:
         return bool(self.serials or self.statements or self.not_before)
 
     def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Record tasks that are not locked, or that changed after the clock was read."""
+        """Record that the operation read tasks that are unlocked, or newer than the transaction's timestamp.
+
+        `serials` are the row numbers of the unlocked tasks. `not_before` is the earliest timestamp that the
+        next run may use, or 0.
+        """
         self.serials.update(serials)
         self.not_before = max(self.not_before, not_before)
         if self._stop_early:
@@ -49,6 +55,6 @@ class MissingLocks:
             raise Unlocked
 
     def abort_if_any(self) -> None:
-        """Raise `Unlocked` if the run must not have any effect."""
+        """Raise `Unlocked` if the operation has read any row that is unlocked or newer than its timestamp."""
         if self.serials or self.statements or self.not_before:
             raise Unlocked

@@ -25,7 +25,10 @@ class Notice(Struct, frozen=True, omit_defaults=True):
 
 
 def encoded(news: CommitSummary, node: str) -> str | None:
-    """Return a payload within PostgreSQL's size limit, or None if there is nothing to report."""
+    """Encode a commit summary as a NOTIFY payload within PostgreSQL's size limit.
+
+    Return None if there is nothing to report.
+    """
     if not (news.ready or news.events):
         return None
     events = {(type_, task_id if type_ in ENDING_EVENTS else None) for type_, task_id in news.events}
@@ -37,7 +40,7 @@ def encoded(news: CommitSummary, node: str) -> str | None:
 
 
 def decoded(text: str, node: str) -> CommitSummary | None:
-    """Decode a payload. Return None if `node` sent it itself."""
+    """Decode a NOTIFY payload. Return None if the sender is `node`, which identifies this process."""
     try:
         notice = msgspec.json.decode(text, type=Notice)
     except msgspec.MsgspecError:

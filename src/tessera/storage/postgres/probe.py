@@ -17,7 +17,7 @@ from tessera.storage.postgres.rows import Server
 
 
 class Facts(Struct, frozen=True):
-    """The findings about a database. A field is None if an earlier check prevented its own."""
+    """What `tessera doctor` found out about a database. A field is None if its check could not be run."""
 
     shown: str  # the URL, without its password
     refusal: str | None = None  # why the database cannot be used

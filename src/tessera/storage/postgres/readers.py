@@ -72,7 +72,7 @@ class Readers:
         self._closed = False
 
     def until(self) -> int:
-        """Return the deadline for a query that starts now, if the database is unreachable."""
+        """Return the time at which a query that starts now should stop retrying an unreachable database."""
         return self._database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
 
     def read(self, query: Verb, *args: Any) -> Any:
@@ -80,7 +80,10 @@ class Readers:
         return self.read_until(self.until(), query, *args)
 
     def read_until(self, until: int, query: Verb, *args: Any) -> Any:
-        """Run a query like `read`, with a deadline obtained earlier from `until`."""
+        """Run a query, retrying after a lost connection until the deadline `until`.
+
+        Get the deadline from the `until()` method.
+        """
         if (
             (failure := self._connect_error)
             and not self._open
@@ -119,9 +122,10 @@ class Readers:
                 self._slots += 1
 
     def _take(self) -> Pipeline | None:
-        """Return an idle connection, or None after reserving a slot for a new one.
+        """Return an idle connection, or None if the caller must open a new one.
 
-        Idle connections come first, so that queries still run when the server accepts no more connections.
+        With None, a slot in the pool is reserved for the new connection. Idle connections are preferred, so
+        that queries still run when the server accepts no more connections.
         """
         with self._changed:
             free = self._changed.wait_for(

@@ -1,8 +1,9 @@
 """Pipelines prepared statements, so that any number of them share a round trip.
 
-This uses psycopg's pipeline mode without its cursors, which cuts the cost of a statement from about 100 µs to
-a few. Each round trip ends with a sync point, so the server sees a stalled client's transaction as idle and
-times it out. Slow statements can be sent early, so that the server works while the client does.
+This uses psycopg's pipeline mode without psycopg's cursors, which cuts the cost of a statement from about 100
+µs to a few µs. Each round trip ends with a pipeline sync point. If the client then stalls, the server sees
+the transaction as idle and can time it out. Slow statements can be sent early, so that the server and the
+client work in parallel.
 """
 
 from __future__ import annotations
@@ -83,7 +84,10 @@ class Pipeline:
             raise
 
     def flush(self) -> None:
-        """Complete a round trip. On an error, raise it; the server skips the statements after it."""
+        """Send the queued statements and wait for all results.
+
+        If a statement fails, raise its error. The server skips the statements that follow the failed one.
+        """
         if not self._expected:
             return
         expected, self._expected, self._sent = self._expected, [], 0
@@ -105,7 +109,7 @@ class Pipeline:
             raise error
 
     def forget(self) -> None:
-        """Drop the unsent statements, and discard the results of those already sent."""
+        """Drop the unsent statements, and discard the results of the statements already sent."""
         self._prepared -= {entry for entry in self._expected[self._sent :] if isinstance(entry, str)}
         del self._expected[self._sent :]
         self._commands.clear()
@@ -120,7 +124,7 @@ class Pipeline:
         return queued
 
     def _results(self, expected: int) -> PQGen[list[list[PGresult]]]:
-        """Send the commands, and return their results followed by that of the sync point."""
+        """Send the queued commands and return their results, plus a final one for the sync point."""
         found: list[list[PGresult]] = yield from generators.pipeline_communicate(self._pg, self._commands)
         yield from generators.send(self._pg)  # send what did not fit in the socket
         while len(found) <= expected:

@@ -12,8 +12,8 @@ from tessera.storage.postgres.batching import Batching
 class PostgresTransaction(RemoteTransaction):
     """One operation's view of a PostgreSQL transaction.
 
-    Reads return immediately. Writes are sent with the next round trip and checked before the commit. A run
-    that has read unlocked rows is aborted before it has any effect.
+    Reads run immediately. Writes are sent with the next round trip and checked before the commit. If the
+    operation reads unlocked rows, it is aborted before it has any effect.
     """
 
     __slots__ = ("_writer", "now")

@@ -192,9 +192,10 @@ class PostgresTarget(_Endpoint):
                     copy.write_row(row if table.name == "meta" else self.kept(table, row))
 
     def kept(self, table: Table, row: Row) -> Row:
-        """Return a row as PostgreSQL would store it, with U+0000 removed as it is from requests.
+        """Return a row as PostgreSQL would store it. PostgreSQL text cannot contain U+0000.
 
-        A result's error is covered by its receipt, so it is hex-encoded instead.
+        U+0000 is removed from text, just as it is removed from requests. The exception is a result's error
+        text, which is hex-encoded instead, because changing it would invalidate the result's receipt.
         """
         if not any(isinstance(value, str) and "\0" in value for value in row):
             return row
@@ -216,7 +217,11 @@ class PostgresTarget(_Endpoint):
             return readers.read(query, *args)
 
     def finish(self) -> None:
-        """Atomically advance the sequences past the copied rows and the epoch, and mark the copy complete."""
+        """Advance the id sequences and mark the copy as complete, in one transaction.
+
+        Each sequence moves past the highest copied id. The sequence of `results` also moves past the store's
+        `epoch` value.
+        """
         with translate_errors():
             with self.connection.transaction():
                 for table, column in self.connection.execute(_NUMBERED.encode()).fetchall():
@@ -236,5 +241,5 @@ class PostgresTarget(_Endpoint):
 
 
 def _storage_table(table: Table) -> str:
-    """Return the name of the table that stores the rows, which differs for a view."""
+    """Return the name of the table that stores the rows. For a view, that is the underlying table."""
     return "count_slots" if table.name == "counts" else table.name

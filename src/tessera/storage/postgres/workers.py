@@ -1,8 +1,10 @@
 """Thread pools that run write operations, with one connection per thread.
 
-Lease holders, claims and all other operations have separate pools, so that they never wait for each other.
-Queued operations share their pool's next transaction, and larger batches cost less per operation. A second
-thread therefore starts work only when operations have waited a while or the queue is long.
+There are three pools: for operations by lease holders, for claims, and for everything else. The three kinds
+of operation therefore never wait for each other.
+
+The operations queued in a pool share one transaction, and larger batches cost less per operation. To keep
+batches large, a second thread starts work only when operations have waited a while or the queue is long.
 
 Why: docs/decisions/postgres.md#three-thread-pools
 """
@@ -103,7 +105,7 @@ class WorkerPool:
             runner.close()
 
     def _leave(self, runner: Runner) -> None:
-        """Remove the exiting thread from the pool, and wake another to take over its queue."""
+        """Remove the exiting thread from the pool, and wake another thread to serve the queued jobs."""
         self._runners.remove(runner)
         self._threads.remove(threading.current_thread())
         if not runner.is_connected:
@@ -113,9 +115,9 @@ class WorkerPool:
     def _run(self, runner: Runner, jobs: list[Job]) -> None:
         """Run jobs and deliver their outcomes.
 
-        A claim that found only locked tasks is retried a few times, because most locks are released quickly
-        and often leave the task ready. Only one thread per pool retries at a time, so the others keep serving
-        the queue.
+        A claim that found only locked tasks is retried a few times. Most locks are released quickly, and the
+        task is often still claimable afterwards. Only one thread per pool retries at a time, so that the
+        other threads keep serving the queue.
         """
         self._execute(runner, jobs)
         blocked_claims = runner.blocked_claims(jobs)
@@ -150,8 +152,8 @@ class WorkerPool:
     def _next(self, runner: Runner) -> list[Job] | None:
         """Wait for the next batch of jobs. Return None once the pool is closed and empty.
 
-        Returns an empty list if this thread should connect first, because other threads already have
-        connections.
+        If this thread has no connection but another thread has one, return an empty list. This thread should
+        then connect first, and leave the jobs to the connected threads.
         """
         with self._changed:
             while not (self._queue and (self._working == 0 or self._is_late())):
@@ -169,7 +171,11 @@ class WorkerPool:
             return [self._queue.popleft() for _ in range(min(len(self._queue), POSTGRES_BATCH_MAX))]
 
     def _is_late(self) -> bool:
-        """Wait briefly as the standby thread. Return True if the queue is stalled or long."""
+        """Wait briefly, then return True if this thread should start taking jobs.
+
+        That is the case if the job queue is stalled or long, or if no other thread is working any more. Only
+        one thread waits here at a time, and any other thread gets False immediately.
+        """
         if self._has_standby:
             return False
         turn = self._turn
@@ -183,7 +189,7 @@ class WorkerPool:
 
 
 def _cause_of(loss: Exception) -> Exception:
-    """Return the read-only error that caused a lost connection, or else the loss itself."""
+    """Return the cause of a lost connection if the cause is a read-only server. Otherwise return `loss`."""
     return loss.__cause__ if isinstance(loss.__cause__, psycopg.errors.ReadOnlySqlTransaction) else loss
 
 
@@ -211,12 +217,15 @@ class Runner:
         return self.is_connected
 
     def blocked_claims(self, jobs: list[Job]) -> list[Job]:
-        """Return the claims in the last batch that found nothing, if that batch skipped locked tasks."""
+        """Return the claims among `jobs` that found no task, possibly because the tasks were locked.
+
+        The list is empty unless the last transaction skipped locked tasks.
+        """
         empty = self._database.hints.empty_results
         return [job for job in jobs if isinstance(job.outcome, empty)] if self._writer.passed_over else []
 
     def run(self, jobs: list[Job]) -> None:
-        """Run jobs and set their outcomes, which are durable on return."""
+        """Run jobs and set their outcomes. The outcomes are durable by the time this returns."""
         self._writer.passed_over = False
         left = jobs
         if len(jobs) > 1:

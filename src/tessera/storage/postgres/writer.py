@@ -1,11 +1,11 @@
 """Runs write transactions on one PostgreSQL connection.
 
-A transaction takes its locks before it reads the clock. Tasks named in requests are locked together with
-`begin`. Other rows are locked when an operation reads them, and the operation then restarts.
+A transaction takes its locks before it reads the clock. Tasks named in requests are locked in the same round
+trip as `begin`. Other rows are locked when an operation reads them, and the operation then restarts.
 
-Writes are sent with the next round trip and checked together. If one changed no row, it lost a race and the
-transaction rolls back. Counts, the commit marker and events are written last, so that contended locks are
-held only briefly.
+Writes are sent with the next round trip and checked together. A write that changed no row has lost a race
+with another transaction, and causes a rollback. Task counts, events and the commit marker (a row that records
+the commit) are written last, so that contended locks are held only briefly.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
@@ -56,10 +56,10 @@ class Writer(Batching):
         self._transaction = PostgresTransaction(self, self.pending)
 
     def run(self, jobs: list[Job]) -> None:
-        """Run jobs in one transaction and set their outcomes, which are durable on return.
+        """Run jobs in one transaction, set their outcomes, and return once the outcomes are durable.
 
-        Raises `LostRace` or `Lost` if nothing was committed and the jobs can be retried, and `UnknownOutcome`
-        if the commit may have succeeded.
+        Raises `LostRace` or `Lost` if nothing was committed and the jobs can be retried. Raises
+        `UnknownOutcome` if the commit may have succeeded.
         """
         try:
             self._execute(jobs)
@@ -93,7 +93,7 @@ class Writer(Batching):
             self._name, self._number, self._generation = session.name, 0, -1
 
     def close(self) -> None:
-        """Remove this connection's commit markers and close it."""
+        """Delete the rows in `marks` that record this connection's commits, then close the connection."""
         pipeline, self.pipeline = self.pipeline, None
         if pipeline is not None:
             try:
@@ -118,7 +118,7 @@ class Writer(Batching):
         return self.pipeline
 
     def _begin(self, jobs: list[Job]) -> None:
-        """Begin a transaction, take the declared locks, read the clock and prefetch, in one round trip."""
+        """Begin a transaction, take the jobs' locks, read the clock and prefetch, all in one round trip."""
         self.connect()
         self.enqueue(self.prepared("begin"))
         hints, locks = self.database.hints, Locks()
@@ -201,10 +201,10 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Run an operation or an overdue step until it reads only locked rows.
+        """Run `step`, taking any missing locks and rerunning it until it reads only locked rows.
 
-        Three runs are enough for any number of rows. More are needed only if other transactions change which
-        rows it reads.
+        `step` is an operation or a step of overdue work. Three runs are enough for any number of rows. More
+        runs are needed only if other transactions change which rows the step reads.
         """
         tx = self._transaction
         for run in range(RELOCKS_MAX):
@@ -225,7 +225,7 @@ class Writer(Batching):
         raise LostRace("locks")
 
     def _commit(self) -> None:
-        """Write the counts and commit marker, check all writes, append the events and commit."""
+        """Write the task counts and the `marks` row, check all writes, append the events and commit."""
         events = self.pending.events
         wrote = self._has_written()
         if wrote:
@@ -314,7 +314,8 @@ class Writer(Batching):
     def _terminate_stalled(self) -> bool:
         """Terminate the transactions of stalled processes. Return True if there were any.
 
-        Service nodes do this periodically, but a store may be used only through the library.
+        Service nodes do this periodically. Writers must do it too, because a store that is used only through
+        the library has no service node.
         """
         assert self.pipeline is not None
         try:

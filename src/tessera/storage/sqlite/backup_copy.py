@@ -26,7 +26,10 @@ _IN_USE = "the store is in use: stop every process that has it open, then restor
 
 @contextmanager
 def refusals() -> Iterator[None]:
-    """Convert SQLite and OS errors to `Unavailable`. Backup and restore never leave a file half changed."""
+    """Convert SQLite and OS errors to `Unavailable`.
+
+    A failed backup or restore never leaves a file half changed.
+    """
     try:
         with store_files.translate_os_errors():
             yield
@@ -40,7 +43,7 @@ def refusals() -> Iterator[None]:
 def copy(source: str, target: str, on_progress: ProgressCallback) -> None:
     """Copy a consistent snapshot of a live store into an existing empty file.
 
-    The result is a single file without sidecars. The caller must sync it.
+    The copy is a single file, with no -wal or -shm file. The caller must sync the copy to disk.
     """
     with connect_read_only(source) as ours, force_closing(apsw.Connection(target)) as copied:
         copied.execute("pragma synchronous = off")
@@ -58,7 +61,7 @@ def copy(source: str, target: str, on_progress: ProgressCallback) -> None:
 
 @dataclass(frozen=True, slots=True)
 class PreviousState:
-    """The counters, last timestamp and revoked API keys of a store that a restore is about to replace."""
+    """Values read from a store before a restore replaces it: counters, last timestamp, revoked API keys."""
 
     highest: int = 0
     last_instant: int = 0
@@ -74,7 +77,7 @@ class Target:
         self.moved_aside: str | None = None
 
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
-        """Move the synced file to the store's path."""
+        """Move `new_file`, which must already be synced to disk, to the store's path."""
         store_files.require_absent(self.path)
         store_files.remove_sidecars(self.path)  # SQLite would apply leftover sidecars to the new store
         reach("restore.placing")

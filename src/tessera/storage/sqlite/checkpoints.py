@@ -1,12 +1,13 @@
-"""Checkpoints the write-ahead log (WAL) into the database file.
+"""Copies the write-ahead log (WAL) into the database file, which SQLite calls a checkpoint.
 
 The service uses a background thread with its own connection, so that no operation waits. Elsewhere, the
 committing thread runs the checkpoint.
 
-A passive checkpoint blocks nobody, but SQLite reuses the WAL from its start only when all of it is copied and
-no reader uses it. When the WAL grows long, the thread forces a restart, which blocks writers for a few
-milliseconds. The file is truncated only if readers have let it grow much larger, because truncating takes ten
-times as long and allocated space is cheaper to overwrite.
+A passive checkpoint blocks no other connection. But SQLite restarts the WAL from the beginning only when the
+whole WAL is copied and no reader is using it. When the WAL grows long, the background thread therefore forces
+a restart, which blocks writers for a few milliseconds. The WAL file is truncated only if readers have made it
+grow much larger. Truncating takes ten times as long as a restart, and overwriting allocated space is cheaper
+than extending the file.
 
 Why: docs/decisions/sqlite.md#checkpoints
 """
@@ -44,9 +45,10 @@ _BACKOFF_ROUNDS_MAX = 16  # the longest backoff, in rounds
 
 
 class AfterCommits:
-    """Checkpoints after a commit when the WAL has grown long or has collected many small commits.
+    """A commit hook that runs a checkpoint when the write-ahead log (WAL) is long or has many commits.
 
-    A short WAL stays in the caches, and overwriting a file syncs faster than extending it.
+    Checkpoints keep the WAL short, so it stays in the caches. They also let SQLite overwrite the WAL file,
+    which syncs faster than extending it.
     """
 
     def __init__(self, connection: apsw.Connection, moving: CheckpointLock) -> None:
@@ -117,8 +119,9 @@ class Checkpointer:
     def _is_read_only(self) -> bool:
         """Return True if the disk no longer accepts writes.
 
-        While it does, keep a read mark at the end of the WAL. Queries can then continue if the disk becomes
-        read-only, because they need not write a mark of their own.
+        If the disk is still writable, also make sure that a read mark (a reader's position, stored in the
+        -shm file) points to the end of the WAL. If the disk becomes read-only later, queries can reuse that
+        mark instead of having to write one.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:
@@ -141,10 +144,11 @@ class Checkpointer:
             self._restart_wal(apsw.SQLITE_CHECKPOINT_RESTART, _RESTART_WAIT_MS)
 
     def _catch_up(self) -> None:
-        """Sync and checkpoint in advance, to shorten the time for which a restart blocks writers.
+        """Sync the database file and run a checkpoint before a WAL restart, so that the restart is brief.
 
-        SQLite syncs the database only in a checkpoint that reaches the end of the WAL, which a passive
-        checkpoint never does next to a busy writer.
+        SQLite syncs the database file only in a checkpoint that reaches the end of the WAL. While a writer is
+        busy, a passive checkpoint never reaches the end. The restart would then have to sync everything while
+        it blocks writers.
         """
         for _ in range(_CATCH_UPS):
             try:
@@ -155,10 +159,11 @@ class Checkpointer:
             self._connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
 
     def _sync_failed(self) -> None:
-        """Exit after a failed sync, unless the disk is read-only and the WAL therefore cannot restart.
+        """Exit the process after a failed sync of the database file, unless the disk has become read-only.
 
-        The kernel may have dropped pages that count as checkpointed, and the next sync would not report it.
-        Restarting the WAL would then lose data.
+        The kernel may have dropped pages that SQLite considers checkpointed, and the next sync would not
+        report the loss. Restarting the WAL would then overwrite the only copy of those pages. On a read-only
+        disk the WAL cannot restart, so it is safe to continue.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is None:
@@ -167,7 +172,11 @@ class Checkpointer:
             )
 
     def _restart_wal(self, mode: int, wait_ms: int) -> None:
-        """Restart the WAL. Each attempt blocks writers, so back off exponentially if a reader prevents it."""
+        """Run a checkpoint that makes SQLite reuse the WAL from the beginning.
+
+        Each attempt blocks writers. If a reader prevents the restart, later attempts therefore back off
+        exponentially.
+        """
         self._catch_up()
         self._connection.set_busy_timeout(wait_ms)
         try:

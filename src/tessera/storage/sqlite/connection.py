@@ -64,7 +64,7 @@ def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
 
 
 def connect_read_only(path: str) -> AbstractContextManager[apsw.Connection]:
-    """Open a connection that changes neither the file, its journal mode nor existing sidecar files."""
+    """Open a connection that does not change the file, its journal mode or existing -wal and -shm files."""
     logged = os.path.exists(f"{path}-wal")
     # Open it for writing, because a read-only connection could not remove the sidecar files that it creates.
     connection = apsw.Connection(path, flags=apsw.SQLITE_OPEN_READWRITE)
@@ -88,7 +88,8 @@ def force_closing(connection: apsw.Connection) -> Iterator[apsw.Connection]:
 def _use_wal(connection: apsw.Connection) -> None:
     """Switch to WAL mode, retrying if another connection is doing the same.
 
-    SQLite fails one of two concurrent switches without honoring the busy timeout, so wait for the lock here.
+    If two connections switch concurrently, SQLite fails one of them without honoring the busy timeout. This
+    function therefore waits for the lock itself before it retries.
     """
     for tries_left in reversed(range(LOST_RACES_MAX)):
         try:

@@ -1,9 +1,9 @@
-"""Group commit for threads: one leader runs the jobs of all waiting threads while they sleep.
+"""Group commit for threads: one leader thread runs the jobs of all waiting threads while they sleep.
 
-The leader hands over to the next thread before it waits for the disk, so the next batch runs during the sync.
-A sleeping thread is woken once, either to lead or because its job is done. Threads that were woken together
-tend to return together, so a leader waits briefly for them. Otherwise it would commit alone and they would
-need another sync.
+The leader passes leadership to the next thread before waiting for the disk, so the next batch runs during the
+sync. A sleeping thread is woken once, either to lead or because its job is done. Threads that were woken
+together tend to submit their next jobs together, so a leader waits briefly for them. Otherwise the leader
+would commit alone, and the other threads would need another sync.
 
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
@@ -48,10 +48,10 @@ class GroupCommit:
         return len(self._waiting)
 
     def join(self, waiter: Waiter, seconds: float = -1) -> bool:
-        """Wait in the queue. Return True if the thread is now the leader, which may `take` and must `leave`.
+        """Wait in the queue. Return True if this thread has become the leader, which runs the waiting jobs.
 
-        Returns False if another thread ran the job, or if an entry without a job timed out after `seconds`
-        (-1 for no limit).
+        The leader may call `take` and must call `leave`. Returns False if another thread ran this thread's
+        job. An entry without a job also returns False if it times out after `seconds` (-1 for no limit).
         """
         with self._mutex:
             if self._leader is None:
@@ -69,9 +69,10 @@ class GroupCommit:
         return self._leader is waiter
 
     def take(self, leader: Waiter, seconds: float) -> list[Waiter]:
-        """Give the leader the waiting entries before the first exclusive one. It must wake them later.
+        """Dequeue and return the entries whose jobs the leader will run. The leader must wake them later.
 
-        First waits for as many threads as the last batch had, until `seconds` pass without a new arrival.
+        First wait until as many threads are queued as in the last batch, or until `seconds` pass without a
+        new arrival. Then take entries in order, stopping before the first one that requests exclusive access.
         """
         if len(self._waiting) < self._last_followers:
             self._wait(seconds)

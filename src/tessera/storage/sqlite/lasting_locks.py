@@ -67,10 +67,11 @@ class WalPosition(Struct, frozen=True):
     moving: int  # frames that a checkpoint has copied or is copying
 
     def holds(self, later: WalPosition) -> bool:
-        """Return True if a query that started at this position and ended at `later` saw one snapshot.
+        """Return True if a query saw a consistent snapshot, given the WAL positions at its start and its end.
 
-        No frame committed after the start may have been checkpointed. The WAL may have restarted only if the
-        query needed none of its frames.
+        `self` is the position at the start, and `later` is the position at the end. The snapshot is lost if a
+        checkpoint copied any frame that was committed after the query started. It is also lost if the WAL
+        restarted while the query still needed frames from the WAL.
         """
         if later.restarts == self.restarts:
             return later.moving <= self.frames
@@ -79,7 +80,10 @@ class WalPosition(Struct, frozen=True):
 
 
 def has_read_mark(header: bytes) -> bool:
-    """Return True if the next reader can start without writing a read mark to the -shm file."""
+    """Return True if the next reader can start without writing to the -shm file.
+
+    A reader normally records its WAL position in that file, as a read mark.
+    """
     frames, _, moved, _ = _HEADER.unpack(header)
     return moved == frames or frames in _MARKS.unpack_from(header, 104)
 
@@ -91,7 +95,11 @@ def wal_position(header: bytes) -> WalPosition:
 
 
 class WriteLock:
-    """The cross-process write lock. Connections in one process share it, since SQLite serializes them."""
+    """The write lock that excludes other processes.
+
+    All connections in one process can hold this lock together, because SQLite already serializes their
+    writes.
+    """
 
     def __init__(self, file: int) -> None:
         self._file = file
@@ -144,7 +152,7 @@ class CheckpointLock:
 
 
 class LastingLocks:
-    """This process's locks on one store, shared by all its connections."""
+    """The file locks that this process holds on one store. All connections to the store share them."""
 
     def __init__(self, path: str) -> None:
         """Lock the store so that no process deletes its WAL. Call this before opening a connection."""
@@ -174,7 +182,11 @@ class LastingLocks:
             self._check_single_name()
 
     def fileno(self) -> int:
-        """Return a descriptor of the database file. Opening and closing another would drop SQLite's locks."""
+        """Return a file descriptor of the database file.
+
+        Use this descriptor instead of opening the file again, because closing the file would drop SQLite's
+        locks.
+        """
         return self._store
 
     def header(self) -> bytes:
@@ -185,9 +197,10 @@ class LastingLocks:
     def close(self, last: apsw.Connection | None = None) -> None:
         """Release the locks, close the last connection, then close the files.
 
-        SQLite cleans up only if no other process has the store open, and it would mistake our locks for
-        another process's. So first restore its POSIX locks, in case they were lost, and release ours. They
-        are released explicitly because a child process that is just starting may still hold the descriptors.
+        On close, SQLite removes its -wal and -shm files only if no other process has the store open. SQLite
+        would mistake our locks for another process's, so they must be released first. Before that, SQLite's
+        own POSIX locks are retaken, in case they were lost. Our locks are released explicitly, not by closing
+        their descriptors, because a child process that is just starting may still share the descriptors.
         """
         for file, span in ((self._store, _OPEN), (self.index, _INDEX)):
             if file is not None:
@@ -199,7 +212,7 @@ class LastingLocks:
         self.forget()
 
     def forget(self) -> None:
-        """Close the descriptors without unlocking, so that a process that shares them keeps the locks."""
+        """Close the file descriptors without unlocking, so that a process sharing them keeps the locks."""
         if self._header is not None:
             self._header.close()
         if self.index is not None:
@@ -217,7 +230,7 @@ class LastingLocks:
 
 
 class OpenElsewhere(Unavailable):
-    """The store is open under another name."""
+    """The store is already open under another file name, for example through a hard link."""
 
     def __init__(self) -> None:
         super().__init__(f"{OPEN_ELSEWHERE}; use one name everywhere", definite=True)
@@ -228,10 +241,10 @@ _mutex = threading.Lock()
 
 
 def hold(path: str, make: Callable[[], None]) -> LastingLocks:
-    """Return this process's locks on a store, and count one more user until `release_locks`.
+    """Return this process's locks on a store, and increment their reference count.
 
-    If the file is not in WAL mode yet, `make` is called first, because SQLite could not switch modes under
-    these locks.
+    Call `release_locks` when done. If the file is not in WAL mode yet, `make` is called first to set it up,
+    because SQLite cannot switch modes while these locks are held.
     """
     with _mutex:
         locks = held(path)
@@ -275,9 +288,10 @@ def _has_log(path: str) -> bool:
 
 @contextmanager
 def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
-    """Block checkpoints, to protect a reader whose read mark may be lost.
+    """Block checkpoints during a `with` block, so that they cannot overwrite a reader's snapshot.
 
-    Does nothing if `locks` is None, since this process then has no other connection that could drop the mark.
+    SQLite's own read lock is lost if other code in this process closes the store's files. Does nothing if
+    `locks` is None, because this process then has no other connection that could cause that loss.
     """
     if locks is None:
         yield
@@ -291,13 +305,19 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
 
 
 def name_lock_offset(path: str) -> int:
-    """Return the offset of the lock byte that identifies the -shm file next to `path`."""
+    """Return the offset of the byte to lock in the database file to show which -shm file is in use.
+
+    The offset is derived from the inode of the -shm file next to `path`.
+    """
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))
 
 
 def opened(path: str) -> int:
-    """Open a file for writing, or read-only if that fails, so that an unwritable store can be queried."""
+    """Open a file and return its descriptor.
+
+    If the file is not writable, open it read-only, so that the store can still be queried.
+    """
     with translate_os_errors():
         try:
             return os.open(path, os.O_RDWR)

@@ -1,19 +1,21 @@
 """The SQLite engine for an event loop, used by the service.
 
-Operations that arrive in one turn of the loop run together at its end, in the open transaction. While another
-process holds the write lock, they stay queued and the loop keeps running.
+A turn is one iteration of the event loop. Operations that arrive during a turn run together at the end of the
+turn, in the open transaction. While another process holds the write lock, operations stay queued and the loop
+keeps running.
 
 On a fast disk, the transaction stays open as long as each turn brings several more operations. The loop then
-commits, syncs and responds, which is cheaper than sharing the interpreter with a thread.
+commits, syncs and responds by itself, which is cheaper than sharing the interpreter with a sync thread.
 
-On a slow disk, a thread syncs while the next operations run, and those are committed after the sync. Callers
-that get their responses together tend to return together, so a large turn commits after half of its
-operations. Otherwise there would be nothing to run during the sync.
+On a slow disk, a thread syncs while the next operations run. Those operations are committed after the sync.
+Callers that get their responses together tend to send their next requests together, which would leave nothing
+to run during the sync. A turn with many operations therefore commits after the first half, and the second
+half runs during the sync.
 
-Low-priority operations (claims) run and respond after the others in their turn. Each turn runs only a few, so
-that new requests are read in between. A high-priority operation (a heartbeat) runs and syncs as soon as it
-arrives. Only one does so between two turns, so that a burst still shares a commit. The rest are committed
-with the turn in which they run.
+Low-priority operations (claims) run and respond after the other operations in their turn. Each turn runs only
+a few claims, so that new requests are read in between. A high-priority operation (a heartbeat) runs and syncs
+as soon as it arrives. Only one heartbeat is handled that way between two turns, so that a burst of heartbeats
+still shares a commit. The other heartbeats are committed with the turn in which they run.
 
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
@@ -92,7 +94,7 @@ class LoopEngine:
         return future
 
     def call(self, then: Callable[[Any], None], verb: Verb, *args: Any) -> None:
-        """Queue an operation, and call `then` with its result or error once that is on disk."""
+        """Queue an operation. Once its outcome is on disk, call `then` with the result or error."""
         if self._closed:
             then(Unavailable(self._closed_reason, definite=True))
             return
@@ -162,7 +164,7 @@ class LoopEngine:
                 self._loop.call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Run the queued operations. Commit unless more are likely to join or a sync is in progress."""
+        """Run the queued operations, then commit unless more are expected or a sync is in progress."""
         claims_max = CLAIMS_BESIDE_HEARTBEATS_MAX if self._ran_urgent else CLAIMS_PER_TURN_MAX
         self._turn_planned = self._ran_urgent = False
         if self._closed:
@@ -192,7 +194,10 @@ class LoopEngine:
         return self.meter.sync_us <= SPOT_SYNC_US_MAX
 
     def _should_wait_for_more(self, before: int) -> bool:
-        """Return True if the transaction should wait another turn. `before` is its size before this turn."""
+        """Return True if the transaction should stay open for one more iteration of the event loop.
+
+        `before` is the number of operations that the transaction held before the current iteration.
+        """
         return (
             self._is_disk_fast
             and before + 1 < len(self._batch) < GATHER_VERBS_MAX
@@ -200,7 +205,7 @@ class LoopEngine:
         )
 
     def _run_immediately(self, job: Job) -> None:
-        """Run, commit and sync a high-priority operation immediately, along with earlier commits."""
+        """Run, commit and sync a high-priority operation immediately. Earlier commits are synced too."""
         self._ran_urgent = True
         self._queue.appendleft(job)
         self._run_queued(1)
@@ -255,7 +260,7 @@ class LoopEngine:
     def _run_each(self, jobs: list[Job]) -> list[Job]:
         """Roll back after an unexpected error, and rerun each job in its own transaction.
 
-        Returns the jobs that ran. Jobs that lost the write lock to another process are queued again.
+        Returns the jobs that ran. A job is queued again if another process holds the write lock.
         """
         self._writer.rollback()
         ran = []
@@ -291,10 +296,10 @@ class LoopEngine:
             self._loop.call_soon_threadsafe(self._deliver_synced)
 
     def _deliver_synced(self) -> None:
-        """Deliver the outcomes whose sync has finished.
+        """Deliver the outcomes of the jobs whose commits are now on disk.
 
-        Each turn also calls this before and after its operations, because the sync thread's callback may be
-        queued behind many socket reads.
+        The sync thread schedules this as a callback, but the callback may be queued behind many socket reads.
+        `_turn` therefore also calls this before and after running operations.
         """
         if not self._is_synced:
             return

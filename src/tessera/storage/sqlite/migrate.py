@@ -1,9 +1,11 @@
 """Creates and upgrades the schema of a SQLite store.
 
-A new file gets `schema.sql` plus the migrations after the version on its first line. An older store gets its
-missing migrations in order. Each is committed together with its record, so an interrupted upgrade resumes.
-Migrations are additive, and a test checks that both paths produce the same schema. Stores from a newer
-version, and databases that are not stores, are rejected.
+The first line of `schema.sql` names a schema version. A new store gets that file plus all later migrations.
+An older store gets its missing migrations in order. Each migration is committed together with its row in the
+`migrations` table, so an interrupted upgrade can resume.
+
+Migrations are additive, and a test checks that new and upgraded stores have the same schema. Stores from a
+newer version, and databases that are not stores, are rejected.
 
 Why: docs/decisions/backup-and-moving.md#migrations-only-add
 """
@@ -50,7 +52,7 @@ def migrate(connection: apsw.Connection, runtime: Runtime, directory: Path = MIG
 
 
 def upgraded(connection: apsw.Connection) -> Unavailable | None:
-    """Return an error if a newer version has upgraded the open store, otherwise None.
+    """Return an error if a newer version of Tessera has upgraded the open store, otherwise None.
 
     Call this to explain an unexpected failure.
     """
@@ -67,7 +69,10 @@ def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
 
 
 def schema(known: list[Migration], file: Path = SCHEMA) -> str:
-    """Return the SQL for a new store: the schema plus the migrations after the version that it names."""
+    """Return the SQL that creates a new store: the schema file, followed by all newer migrations.
+
+    The first line of the schema file states which version the file represents.
+    """
     text = file.read_text(encoding="utf-8")
     named = _VERSION.match(text)
     if named is None:

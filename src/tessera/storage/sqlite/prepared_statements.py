@@ -56,8 +56,8 @@ class Prepared:
     def save_all(self, rows: Sequence[Any]) -> int:
         """Run the statement once for each row. Return the number of runs that changed something.
 
-        Each run is checked separately, because `total_changes()` also counts the writes of the search index,
-        which FTS5 defers until a later statement starts.
+        Each run is checked separately, because `total_changes()` would give the wrong number. It also counts
+        writes to the FTS5 search index, which SQLite defers until a later statement starts.
         """
         bind, changes, changed = self.bind_row, self.connection.changes, 0
         assert bind is not None, f"{self.name} has too few parameters for a row"
@@ -75,13 +75,16 @@ class Prepared:
         return changed
 
     def text_for(self, *params: str) -> str:
-        """Return the SQL for positional binding. Its parameters must be `params`, in that order."""
+        """Return the SQL text, after asserting that the statement's parameters are `params`, in that order.
+
+        Use this to bind values by position.
+        """
         assert self.params == params, f"{self.name} takes {self.params}"
         return self.text
 
 
 class Remembered(Prepared):
-    """A statement whose results are cached until a statement that invalidates them runs."""
+    """A query whose results are cached until one of the statements in its `remembered until` list runs."""
 
     __slots__ = ("rows",)
 
@@ -112,9 +115,9 @@ class Remembered(Prepared):
 
 
 class PreparedStatements(dict[str, Prepared]):
-    """One connection's statements by name, each prepared on first use.
+    """One connection's statements, keyed by statement name. Each is prepared on first use.
 
-    They share a cursor, because resetting a cursor costs half as much as creating one.
+    The statements share a cursor, because resetting a cursor costs half as much as creating one.
     """
 
     def __init__(
@@ -148,10 +151,11 @@ def prepare(
     remember: bool,
     statements: Mapping[str, Statement] | None = None,
 ) -> PreparedStatements:
-    """Prepare a catalogue, by default the store's, for a connection.
+    """Return the SQL statements for a connection, keyed by statement name.
 
-    `remember` enables result caching, which is safe only for a connection that sees every write. Tests check
-    each statement against the schema and its row type.
+    `statements` defaults to the whole catalogue. `remember` enables result caching, which is safe only for a
+    connection that sees every write. Statements are not validated here: tests check each statement against
+    the schema and against its row type.
     """
     catalogued = catalogue.stores() if statements is None else statements
     return PreparedStatements(connection, cursor, catalogued, remember=remember)

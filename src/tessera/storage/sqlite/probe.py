@@ -38,7 +38,10 @@ _NETWORKS = frozenset(
 
 
 class Facts(Struct, frozen=True):
-    """The findings about a store's file. A field keeps its default if an earlier check prevented its own."""
+    """What `tessera doctor` found out about a store's file.
+
+    A field keeps its default if its check could not be run.
+    """
 
     exists: bool
     is_file: bool = False
@@ -117,7 +120,10 @@ def _locked(path: str, timeout_ms: int) -> bool:
 
 
 def network_of(directory: Path, table: Path = MOUNTS) -> str | None:
-    """Return the type of the network file system that a directory is on, or None. Linux only."""
+    """Return the file system type, such as "nfs", if a directory is on a network file system. Linux only.
+
+    Return None for any other directory.
+    """
     try:
         device = os.stat(directory).st_dev
         lines = table.read_text(encoding="utf-8", errors="replace").splitlines()

@@ -45,11 +45,11 @@ class SqliteSnapshot(ReadOnly):
 
 
 class _SnapshotLost(Exception):
-    """A checkpoint overwrote a query's snapshot, because other code in this process dropped its lock."""
+    """A checkpoint overwrote a query's snapshot, because other code in this process dropped a file lock."""
 
 
 class Reader:
-    """A read-only connection, and the last database version that it knows to be on disk."""
+    """A read-only connection. It remembers the last database version that is known to be on disk."""
 
     def __init__(self, path: str, writer: Writer) -> None:
         self._locks, self._disk = writer.locks, writer.disk
@@ -61,10 +61,10 @@ class Reader:
         self.durable_version: int | None = None
 
     def read(self, query: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
-        """Run a query in its own transaction, and return once everything it may have seen is on disk.
+        """Run a query in its own transaction, and return once all data that it may have seen is on disk.
 
-        Its timestamp is never earlier than the data it sees. If its snapshot is overwritten, it is retried
-        with checkpoints blocked.
+        The query's timestamp is never earlier than the time at which that data was written. If a checkpoint
+        overwrites the snapshot, the query is retried with checkpoints blocked.
         """
         try:
             result, version = self._run_query(query, runtime, args)
@@ -100,9 +100,11 @@ class Reader:
                 self.execute("rollback")
 
     def _begin(self) -> tuple[bytes, int]:
-        """Begin a transaction at a known WAL position. Return the -shm header and the last stored timestamp.
+        """Begin a read transaction. Return the -shm file's header and the last stored timestamp.
 
-        Retries if a commit happens in between. At worst the position is too early, which is safe.
+        The header gives the WAL position of the snapshot. If a commit happens between reading the header and
+        starting the snapshot, this retries. If the retries run out, the position may be too early. That is
+        safe: at worst, the query is repeated unnecessarily.
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()
@@ -175,7 +177,10 @@ class Readers:
             self._slots.put(None)
 
     def close(self) -> None:
-        """Close all readers after they finish. The wait is bounded, in case an interrupt leaked one."""
+        """Wait for running queries, then close all readers.
+
+        The wait has a timeout, because an interrupt may have prevented a reader from returning to the pool.
+        """
         self._closed = True
         self._take_all()
         while self._idle:
@@ -183,13 +188,13 @@ class Readers:
         self._offer(READERS_MAX)  # wake threads that are still waiting for a reader
 
     def hold(self) -> list[Reader | None]:
-        """Take all readers, waiting for busy ones. No query runs until `put_back` is called."""
+        """Take all readers out of the pool, waiting for busy ones. No query runs until `put_back`."""
         slots = self._take_all()
         held, self._idle = self._idle, []
         return [*held, *([None] * (slots - len(held)))]
 
     def put_back(self, held: list[Reader | None]) -> None:
-        """Return the readers taken by `hold` to the pool."""
+        """Give back the readers that `hold()` took out of the pool."""
         self._idle += [reader for reader in held if reader is not None]
         self._offer(len(held))
 
@@ -200,7 +205,7 @@ class Readers:
             return Reader(self._path, self._writer)
 
     def _take_all(self) -> int:
-        """Acquire all reader slots that become free in time, and return their number."""
+        """Acquire every reader slot that becomes free before a timeout, and return the number acquired."""
         taken = 0
         with suppress(queue.Empty):
             while taken < READERS_MAX:

@@ -1,7 +1,8 @@
 """The SQLite engine for threads, used by the library and the CLI.
 
-Concurrent callers share commits. The leading thread runs all queued operations in one transaction, hands over
-to the next leader, and then waits for the disk on behalf of its group.
+Concurrent callers share commits. One thread, the leader, runs all queued operations in one transaction. It
+then lets the next thread become the leader, and waits until the transaction is on disk before waking the
+other callers.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Tracks how much of the write-ahead log is on disk.
 
-Commits are numbered and do not sync. A caller that needs durability waits until a sync covers its commit's
-number, and one sync covers all earlier commits. Another process's commit is numbered like our own, because we
-cannot know whether it was synced.
+A commit does not sync the disk. Instead, each commit gets a number. A caller that needs durability waits
+until a sync has covered that number, and one sync covers all earlier commits. A commit by another process
+also gets a number, because this process cannot know whether that commit was synced.
 """
 
 from __future__ import annotations
@@ -47,7 +47,10 @@ class Wal:
             os.close(directory)
 
     def commit(self) -> int:
-        """Assign a number to a commit, by any process, that is not known to be on disk."""
+        """Record a commit that may not be on disk yet, and return its number for use with `cover`.
+
+        The commit may have been made by any process.
+        """
         with self._numbering:
             self.committed += 1
             return self.committed
@@ -67,7 +70,8 @@ class Wal:
     def close(self) -> None:
         """Sync all commits, then close the file.
 
-        Waiting threads then find their commits synced, and never sync a closed or reused descriptor.
+        Syncing first means that any thread still waiting in `cover` finds its commit on disk. No thread then
+        tries to sync a closed or reused file descriptor.
         """
         self.cover(self.committed)
         with self._lock:
@@ -87,6 +91,9 @@ class Wal:
 
 
 def exit_process(reason: str) -> None:
-    """Exit the process, because the stored state is unknown until the store is reopened."""
+    """Log `reason` and exit the process immediately.
+
+    Use this after a failure that leaves the state on disk unknown until the store is reopened.
+    """
     log.critical("%s; exiting", reason)
     os._exit(SYNC_FAILED)

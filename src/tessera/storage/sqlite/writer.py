@@ -1,8 +1,8 @@
 """The single SQLite write connection and its transactions.
 
-Several operations may share a commit. Their counts and events are buffered and written once before it. An
-operation reads before it writes and raises no error afterwards, so errors need no savepoint. Commits do not
-sync: `wal.py` decides when a result may be returned.
+Several operations may share a commit. Their task counts and events are buffered and written once, just before
+the commit. An operation raises errors only before its first write, so a failed operation has nothing to undo
+and needs no savepoint. Commits do not sync the disk: `wal.py` decides when a result may be returned.
 """
 
 from __future__ import annotations
@@ -167,8 +167,8 @@ class Writer:
     def attempt(self, jobs: list[Job]) -> None:
         """Run jobs in the open transaction and set their outcomes.
 
-        An outcome is a result, a `TesseraError`, or `AGAIN` if more work is overdue than one turn may
-        process.
+        An outcome is a result, a `TesseraError`, or `AGAIN`. `AGAIN` means that the job found too much
+        overdue work to process in one call, and must run again.
         """
         run_grouped(jobs, self._run_operation)
 
@@ -197,10 +197,11 @@ class Writer:
         return AGAIN
 
     def commit(self) -> int:
-        """Write the counts, events and timestamp, and commit.
+        """Write the task counts, events and timestamp, and commit.
 
-        Returns the number of the commit that must be on disk before results are delivered. That is this
-        commit or, if it wrote nothing, the last one that it could see.
+        Returns the number of the commit that must be on disk before results are delivered. If the transaction
+        wrote anything, that is its own commit. Otherwise it is the latest commit that the transaction could
+        see.
         """
         pending = self.pending
         if self.watch is not None and (pending.ready or pending.events or self._foreign):
@@ -225,7 +226,7 @@ class Writer:
             call()
 
     def rollback(self) -> None:
-        """Roll back the open transaction, and clear the caches that it may have filled."""
+        """Roll back the open transaction, and clear the caches because they may hold uncommitted data."""
         if self.connection.in_transaction:
             self.execute("rollback")
         self.open = False
@@ -235,7 +236,7 @@ class Writer:
         self.forget()
 
     def forget(self) -> None:
-        """Clear all cached rows and due times."""
+        """Clear the cached rows, and the cached times at which each queue next has work due."""
         self.alarms.clear()
         for statement in self.prepared.values():
             if isinstance(statement, Remembered):
@@ -273,7 +274,7 @@ class Writer:
 
 
 def _open(path: str, runtime: Runtime) -> tuple[apsw.Connection, LastingLocks]:
-    """Open a connection under the lasting locks, and upgrade the schema."""
+    """Take this process's file locks on the store, open a connection and upgrade the schema."""
     locks, connection = hold(path, lambda: connect(path).close()), None
     try:
         connection = connect(path)
