@@ -1,6 +1,8 @@
-"""Decide what blocks a task group: a lock, a limit, a pause or a reservation.
+"""Decide whether a lock, a limit, a pause or a reservation blocks a task group.
 
-Claims and the counts of blocked tasks both use this module, so they always agree.
+A task group is a set of tasks with the same queue, kind, effect class, priority and resources. A reservation
+keeps a resource free for an earlier task that needs to lock it. The code that claims tasks and the code that
+counts blocked tasks both use this module, so the two always agree.
 """
 
 from __future__ import annotations
@@ -27,7 +29,10 @@ Group = TypeVar("Group", bound=GroupRow)
 
 
 class Hold(Struct, frozen=True):
-    """The reason that tasks cannot start when they use a resource with a particular mark."""
+    """A block on all tasks that use `resource` in one way.
+
+    `mark` says which way, such as shared use or an exclusive lock (see `resources.py`).
+    """
 
     resource: str
     mark: str
@@ -36,12 +41,20 @@ class Hold(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The value of a blocked group's `held` column: the resource name or one of its wait lines."""
+        """The value to store in the `held` column of a task group that this block stops.
+
+        For shared use that no reservation blocks, the value is the resource name. Otherwise it is
+        `resource*mark`, the name of a waiting list that is kept in claim order.
+        """
         return self.resource if self.mark == TOGETHER and not self.after else f"{self.resource}*{self.mark}"
 
     @property
     def needle(self) -> str:
-        """The substring that matches this use in a stored `uses`, with its `[` replaced by a comma."""
+        """The substring to search for in a task's `uses` column to find out whether this block applies.
+
+        The substring starts with a comma. To match the first entry too, the query replaces the column's
+        opening `[` with a comma.
+        """
         return "," + json_text((INSIDE if self.mark == USED_INSIDE else self.mark) + self.resource)
 
 
@@ -63,10 +76,12 @@ class Capacity:
         self.skipped: list[Hold] = []  # holds that block so many groups that queries filter them out
 
     def read(self, groups: Sequence[GroupRow]) -> list[str]:
-        """Load the usage of the groups' resources, and return the names that were not loaded before.
+        """Load the usage of the resources that the task groups need.
 
-        On PostgreSQL, only the first read waits for locked rows. Later reads skip them, because taking locks
-        out of order could deadlock.
+        Return the names of the newly requested resources.
+
+        On PostgreSQL, only the first read waits for locked rows. Later reads skip locked rows, because taking
+        locks out of order could deadlock.
         """
         names = {name for group in groups for _, name in resources.marked(group.uses)}
         new = sorted(name for name in names if ("", name) not in self.usages)
@@ -86,9 +101,10 @@ class Capacity:
         return new
 
     def free(self, groups: Sequence[Group]) -> list[Group]:
-        """Return the groups whose first task may start. Call `read` on the groups first.
+        """Return the task groups whose first task may start. Call `read` on the groups first.
 
-        A hold that blocks many groups is added to `skipped`.
+        If one resource blocks many of the groups, add that block to `skipped`, so that later queries filter
+        such groups out.
         """
         holds = [self.hold(group) for group in groups]
         blocking = Counter(hold for hold in holds if hold is not None)
@@ -98,11 +114,17 @@ class Capacity:
         return [group for group, hold in zip(groups, holds, strict=True) if group.head and hold is None]
 
     def skip(self) -> str | None:
-        """Return `skipped` as a JSON statement parameter."""
+        """Encode the blocks in `skipped` as JSON for the SQL parameter `skip`.
+
+        Return None if there are none.
+        """
         return json_text([(hold.needle, hold.after) for hold in self.skipped]) if self.skipped else None
 
     def hold(self, group: GroupRow) -> Hold | None:
-        """Return the hold that blocks a loaded group's first task, or None."""
+        """Return what blocks the first task of a group, or None if nothing does.
+
+        Call `read` on the group first.
+        """
         if group.head is None:
             return None
         if (hold := self._in_use(group.uses)) is not None:
@@ -111,15 +133,20 @@ class Capacity:
         return self._hold(name, mark, NEVER_US, rank) if rank < group.head else None
 
     def last_admitted(self, uses: str) -> str:
-        """Return the last rank that reservations allow to start, for a group not blocked by usage."""
+        """Return the highest rank (position in claim order) at which a task with these resources may start.
+
+        Later tasks must wait, because an earlier task has reserved a lock. Call this only for a task group
+        that the current usage of its resources does not block.
+        """
         return self._first_request(uses)[0]
 
     def opens_at(
         self, targets: Sequence[tuple[str, Target]], tried: Mapping[Target, Usage] | None = None
     ) -> int:
-        """Return the time at which all the given targets allow a start, or 0 for now.
+        """Return the earliest time at which all the given limits allow a task to start, or 0 for now.
 
-        Entries in `tried` override the current usage.
+        Each target is the queue, a kind or a resource. If `tried` has a usage for a target, that usage
+        replaces the current usage.
         """
         latest = 0
         for mark, target in targets:
@@ -138,7 +165,10 @@ class Capacity:
         return min(((self.reservations.first(*used), *used) for used in marked), default=(LAST, "", ""))
 
     def _in_use(self, uses: str) -> Hold | None:
-        """Return the hold from the resource whose usage blocks a group the longest, or None."""
+        """Return the block caused by the resource in `uses` that stays unavailable the longest.
+
+        Return None if all the resources are available.
+        """
         hold = None
         for mark, name in resources.marked(uses):
             usage = self.usages.get(("", name))
@@ -147,14 +177,25 @@ class Capacity:
         return hold
 
     def _hold(self, name: str, mark: str, until: int, after: str = "") -> Hold:
-        """Build a hold. `INSIDE` and `USED_INSIDE` share a wait line, except during a pause."""
+        """Build a `Hold` for one way of using a resource.
+
+        `INSIDE` is replaced by `USED_INSIDE`, so that tasks with either mark wait in the same list. During a
+        pause the two stay separate, because a pause blocks only `INSIDE`.
+        """
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:
-        """Return False for `INSIDE`: its needle also matches `USED_INSIDE`, which a pause does not block."""
+        """Return True if queries may filter out blocked task groups by searching for `hold.needle`.
+
+        That is unsafe for the mark `INSIDE`. The search would also match `USED_INSIDE`, which a pause does
+        not block.
+        """
         return hold.mark != INSIDE
 
 
 def used_by(uses: str) -> list[tuple[str, Target]]:
-    """Return a (mark, target) pair for each resource in a task's `uses` column."""
+    """Return a (mark, target) pair for each resource in a task's `uses` column.
+
+    The mark says how the task uses the resource. The target is the resource's key in `Capacity.usages`.
+    """
     return [(mark, ("", name)) for mark, name in resources.marked(uses)]

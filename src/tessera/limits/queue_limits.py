@@ -1,4 +1,4 @@
-"""Operations that define and show a queue's limits, and pause task starts.
+"""Operations that define a queue's limits, show them, and temporarily stop tasks from starting.
 
 Why: docs/decisions/limits.md
 """
@@ -121,9 +121,10 @@ def check_pause_length(caller: Caller, seconds: float) -> None:
 
 
 def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
-    """Return the (kind, resource) targets that a release pauses.
+    """Return what to pause when a worker releases a task and asks for a pause, as (kind, resource) pairs.
 
-    These are the given resource, or else the task's shared resources, or else its kind.
+    If `resource` is given, pause that resource. Otherwise pause the task's shared resources. If the task has
+    no shared resources, pause its kind.
     """
     shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
     return [("", name) for name in shared] or [(task.kind, "")]
@@ -137,7 +138,10 @@ def planned(
     seconds: float,
     reason: str | None,
 ) -> list[Pause]:
-    """Plan a pause for each target. Only an admin key can shorten an existing pause."""
+    """Build a pause for each (kind, resource) pair in `targets`, without saving anything.
+
+    Only an admin key can shorten an existing pause.
+    """
     until = tx.now + int(seconds * SECOND_US)
     pauses = []
     for kind, resource in targets:
@@ -174,7 +178,7 @@ def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause])
 
 
 def settle(tx: Transaction, queue: int, due: list[LimitStateRow]) -> None:
-    """Process pauses and rate limit windows that have ended, and reopen the groups they blocked."""
+    """Clear expired pauses and rate limit windows, so that claims consider the blocked tasks again."""
     for row in due:
         tx.write("end_pause", queue=queue, resource=row.resource, kind=row.kind, now=tx.now)
         if row.resource:
@@ -194,7 +198,7 @@ def _relax(tx: Transaction, queue: int) -> None:
 def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits) -> Limits:
     """Get a queue's limits and current usage.
 
-    Resources are paginated. The usage of the queue and its kinds appears at the start of the first page.
+    Resources are paginated. The first page starts with the usage of the whole queue and of each kind.
     """
     queue = _queue(tx, caller, request.queue)
     rules = Rules(tx, queue.queue)

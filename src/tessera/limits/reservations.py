@@ -1,8 +1,10 @@
 """Prevent starvation of tasks that need an exclusive lock.
 
 Every ready task has a request for each lock that it needs. A task does not start if it conflicts with a
-request of an earlier rank. A request counts only while its task is not paused and a worker is claiming from
-its lane, so a task that no worker accepts reserves nothing.
+request from a task that comes earlier in claim order.
+
+A request is active only while two conditions hold: the requesting task is not paused, and some worker is
+claiming tasks of that kind and effect class. A task that no worker accepts therefore reserves nothing.
 
 Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
 """
@@ -68,7 +70,10 @@ def rank(task: TaskRow) -> str:
 
 
 def priority_rank(priority: int) -> str:
-    """Return the rank prefix of a priority. It sorts after the ranks of all higher priorities."""
+    """Return the prefix that `rank` gives to all tasks with this priority.
+
+    The prefix sorts after the rank of every task with a higher priority.
+    """
     return f"{PRIORITY_MAX - priority:04}"
 
 
@@ -94,20 +99,30 @@ class Reservations:
         self._first: dict[str, str] = {}  # by marked resource
 
     def note_claim(self, lanes: Collection[int]) -> None:
-        """Record that a worker is claiming from these lanes, which activates their lock requests."""
+        """Record that a worker is claiming from these lanes, which activates their tasks' lock requests.
+
+        A lane is one combination of queue, kind and effect class.
+        """
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
             self._counting |= new
             self._read(sorted(self._first))
 
     def read(self, used: Iterable[tuple[str, str]]) -> None:
-        """Load the requests that conflict with the given (mark, resource) pairs."""
+        """Load the lock requests that conflict with the given uses of resources.
+
+        Each use is a (mark, resource) pair. The mark says how the resource is used, such as shared or locked.
+        """
         if self._requesting:
             wanted = {conflict for mark, name in used for conflict in _conflicting(mark, name)}
             self._read(sorted(wanted - self._first.keys()))
 
     def first(self, mark: str, name: str) -> str:
-        """Return the rank of the first request that conflicts with a loaded pair, or `LAST`."""
+        """Find the first lock request that conflicts with a use of a resource, and return its rank.
+
+        A rank is a position in claim order. Return `LAST` if no request conflicts. Pass the (mark, name) pair
+        to `read` first.
+        """
         return (
             min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
         )
@@ -145,7 +160,10 @@ def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
 
 
 def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
-    """Remove the lock requests of ready tasks that end or are edited, and reopen the groups they blocked."""
+    """Remove the lock requests of ready tasks that are ending or being edited.
+
+    Task groups that were waiting behind these requests become visible to claims again.
+    """
     locked: dict[int, set[str]] = {}
     for task in tasks:
         for _, name in _locks(task):
@@ -163,7 +181,10 @@ def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
 
 
 def recheck(tx: Transaction, queue: int) -> None:
-    """Make the next claim reopen all of a queue's wait lines, because requests may have become inactive."""
+    """Make the next claim check again all the tasks of a queue that are waiting for a lock.
+
+    Call this when the lock requests that block those tasks may have become inactive.
+    """
     tx.save_any("recheck_lines", [Moment(queue, tx.now)])
     tx.alarm(queue, tx.now)
     tx.ready(queue)
@@ -176,5 +197,8 @@ def _locks(task: Requesting) -> list[tuple[str, str]]:
 
 
 def _conflicting(mark: str, name: str) -> tuple[str, ...]:
-    """Return the requests that conflict with one use of a resource."""
+    """Return the keys of the lock requests that conflict with one use of resource `name`.
+
+    `mark` says how the resource is used, such as shared or locked.
+    """
     return (ALONE + name, INSIDE + name) if mark == ALONE else (ALONE + name,)

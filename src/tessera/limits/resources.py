@@ -1,8 +1,8 @@
 """Encode and decode the resources in a task's `uses` column.
 
-Each name is prefixed with a mark: `+` for shared use, `!` for an exclusive lock, or `/` for an ancestor of a
-resource that the task uses. Ancestor marks make a lock on `path:src` exclude every task that uses
-`path:src/api`.
+Each name is prefixed with a *mark*, one character that says how the task uses the resource: `+` for shared
+use, `!` for an exclusive lock, or `/` for an ancestor of a resource that the task uses. For example, a task
+that uses `path:src/api` also lists `/path:src`. This entry lets a lock on `path:src` block the task.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ def encode(uses: Sequence[str], alone: Sequence[str]) -> str | None:
 
 @lru_cache(maxsize=4_096)
 def marked(uses: str) -> tuple[tuple[str, str], ...]:
-    """Decode a `uses` column into (mark, name) pairs."""
+    """Decode a `uses` column into (mark, name) pairs.
+
+    The mark says how the resource is used, such as shared or locked.
+    """
     stored = [(entry[0], entry[1:]) for entry in msgspec.json.decode(uses, type=list[str])]
     locked_inside = {ancestor for mark, name in stored if mark == ALONE for ancestor in _ancestors(name)}
     return tuple(
@@ -53,7 +56,7 @@ def has_lock(uses: str | None) -> bool:
 
 
 def named(uses: str | None, mark: str) -> list[str]:
-    """Return the names in a `uses` column that have the given mark."""
+    """Return the resources in a `uses` column that are used in one way, such as shared (`mark=TOGETHER`)."""
     return [] if uses is None else [name for name_mark, name in marked(uses) if name_mark == mark]
 
 

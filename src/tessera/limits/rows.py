@@ -7,7 +7,7 @@ from tessera.queue.rows import ReadyRow
 
 
 class GroupedRow(ReadyRow, frozen=True):
-    """A group's first task, with everything that a single claim needs to lease it."""
+    """The first task of a task group, with all the data that a claim for one task needs to lease it."""
 
     task_group: int
     is_second: int  # 1 if a task without resources comes first
@@ -15,7 +15,7 @@ class GroupedRow(ReadyRow, frozen=True):
 
 
 class GroupRow(Row, frozen=True):
-    """A task group: the tasks that have the same lane, priority and resources."""
+    """A task group: the tasks that have the same queue, kind, effect class, priority and resources."""
 
     task_group: int
     lane: int
@@ -26,13 +26,16 @@ class GroupRow(Row, frozen=True):
 
 
 class WaitingGroup(GroupRow, frozen=True):
-    """A group that has a ready task."""
+    """A task group that contains a ready task."""
 
     since: int  # when its first task became ready
 
 
 class NamedRank(Row, frozen=True):
-    """The first rank for a resource or wait line, or None if nothing is waiting."""
+    """The rank (position in claim order) of the first task that is waiting for a resource.
+
+    `name` identifies the resource or one of its waiting lists. `rank` is None if no task is waiting.
+    """
 
     name: str
     rank: str | None
@@ -49,7 +52,10 @@ class LaneRow(Row, frozen=True):
 
 
 class LimitStateRow(Row, frozen=True, array_like=True):
-    """The usage and pause of a resource. For a queue or a kind, `resource` is empty."""
+    """The current usage and pause of a resource, a kind or a whole queue.
+
+    `resource` is empty in the row of a kind or a queue.
+    """
 
     queue: int
     resource: str

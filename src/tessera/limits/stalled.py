@@ -26,17 +26,20 @@ ACTIVITY: Final = frozenset(
 
 
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return the time since which a queue has had a claimable task and no heartbeat.
+    """Return the time at which a queue became idle, or None if no task is claimable.
 
-    Return None if no task is claimable. The queue is stalled once both this time and its last `ACTIVITY`
-    event are old enough.
+    Idle means that the queue has a claimable task but receives no heartbeat. The queue counts as stalled once
+    both the returned time and the queue's last `ACTIVITY` event are old enough.
     """
     since = _claimable_since(tx, queue, health)
     return None if since is None else max(since, _last_heartbeat(tx, queue, health))
 
 
 def _last_heartbeat(tx: Transaction, queue: QueueRow, health: HealthRow) -> int:
-    """Return the time of a queue's latest heartbeat, derived from its lease deadlines, or 0."""
+    """Return the time of a queue's latest heartbeat, or 0 if the queue has no leases.
+
+    The time is computed from the latest lease deadline.
+    """
     deadline = tx.one("last_lease_deadline", queue=queue.queue).value if health.leased else None
     return 0 if deadline is None else deadline - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
 

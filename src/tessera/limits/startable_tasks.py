@@ -1,8 +1,9 @@
-"""Find the tasks of a limited queue that may start now.
+"""Find the tasks that may start now in a queue that has limits or locks.
 
-Tasks that use resources are read by group (see `task_groups.py`). A blocked group is closed, or *held*, under
-a key: the name of the resource, or a *wait line* (`resource*mark`), which keeps the groups waiting for a lock
-in rank order.
+Tasks that use resources are read in groups of similar tasks (see `task_groups.py`). When a group is blocked,
+it is *closed*: claims skip the group until it is *reopened*. The group's `held` column stores a key that says
+what the group is waiting for. The key is either a resource name or the name of a *wait line*
+(`resource*mark`). A wait line is a list of the groups that are waiting for a lock, kept in claim order.
 
 Why: docs/decisions/limits.md
 """
@@ -37,7 +38,11 @@ _SCANS_MAX: Final = 3  # scans to fill a batch, once at least one task is found
 
 
 class GroupUpdate(Struct, frozen=True):
-    """An update to a group: when it was served (None if it was not), and the key that holds it, if any."""
+    """The changes that a claim makes to a task group.
+
+    `turn` is the time at which the claim took a task from the group, or None if it took none. `held` names
+    the resource or waiting list that now blocks the group, or is None if nothing does.
+    """
 
     task_group: int
     turn: int | None
@@ -45,7 +50,7 @@ class GroupUpdate(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True):
-    """A task that may start, and the usage updates that starting it requires."""
+    """A task that may start, and the changes in resource usage to save when it starts."""
 
     task: TaskRow
     group: GroupUpdate | None = None  # None if the task uses no resources
@@ -62,9 +67,10 @@ class Start(Struct, frozen=True):
 
 
 def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | None:
-    """Find the next task with a minimum of queries, in a queue that only has limits on resources.
+    """Find the next task to start, using as few queries as possible.
 
-    Return None if the full search is needed, because another task may come first or the first is blocked.
+    This fast path is for queues whose only limits are on resources. Return None if the caller must run the
+    full search, either because the task found is blocked or because another task may come before it.
     """
     kinds, effects = filters
     lanes = tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
@@ -102,10 +108,11 @@ def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
 
 
 class Scan(Struct, frozen=True):
-    """The result of one scan: tasks in claim order, and the scan's depth.
+    """The result of one search for tasks that may start.
 
-    `whole` is true if the scan saw every group. `cut` has one task from each group that may have unread
-    tasks. `floor` is the highest priority that any other unread task can have.
+    `tasks` is in claim order. `depth` is the maximum number of task groups that the search could return, and
+    `whole` is true if the search saw every group. `cut` has the last task read from each group that may
+    contain more tasks. Outside those groups, no unread task has a priority higher than `floor`.
     """
 
     tasks: list[TaskRow]
@@ -116,9 +123,11 @@ class Scan(Struct, frozen=True):
 
 
 class Reopening(Struct, frozen=True):
-    """A request to reopen the first groups held under `key`, up to `rank`.
+    """A planned update that makes blocked task groups visible to claims again.
 
-    `lanes` restricts it to a JSON array of lanes. None means all lanes.
+    It applies to the first groups that are waiting for `key` (a resource or a waiting list), up to position
+    `rank` in claim order. `lanes` is a JSON array that restricts the update to some lanes (combinations of
+    queue, kind and effect class). None means all lanes.
     """
 
     queue: int
@@ -128,12 +137,16 @@ class Reopening(Struct, frozen=True):
     limit: int = GROUPS_RECHECKED
 
     def write(self, tx: Transaction) -> None:
-        """Reopen the groups."""
+        """Make the task groups visible to claims again."""
         tx.save_any("reopen_line" if "*" in self.key else "reopen_held", [self])
 
 
 class Closing(Struct, frozen=True):
-    """A request to hold under `key` all open groups that contain `needle` and rank after `after`."""
+    """A planned update that hides blocked task groups from claims.
+
+    It applies to each visible group whose `uses` column contains `needle` and whose position in claim order
+    is after `after`. `key` records what the groups are waiting for.
+    """
 
     queue: int
     key: str
@@ -142,7 +155,10 @@ class Closing(Struct, frozen=True):
 
 
 class StartableTasks:
-    """The tasks of one limited queue that may start. Tasks taken in this transaction count as started."""
+    """Finds the tasks that may start in one queue that has limits or locks.
+
+    Tasks that were claimed earlier in this transaction count as started.
+    """
 
     def __init__(self, tx: Transaction, queue: QueueRow) -> None:
         self._tx = tx
@@ -158,9 +174,9 @@ class StartableTasks:
         self._first_held: dict[str, str] = {}
 
     def first(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
-        """Return up to `limit` tasks that may start together and are not in `taken`.
+        """Return up to `limit` tasks that may all start concurrently, excluding the tasks in `taken`.
 
-        `wanted` is the total demand of all similar claims in the transaction.
+        `wanted` is the total number of tasks that this claim and similar claims in the transaction ask for.
         """
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
@@ -204,7 +220,7 @@ class StartableTasks:
         return self._tx.one("held_back", queue=self._queue.queue, limit=1).value > 0
 
     def passed_over(self) -> bool:
-        """Return True if open groups were skipped because another transaction has locked them."""
+        """Return True if the search skipped task groups because another transaction has locked their rows."""
         seen, skip = json_text(sorted(self._groups)), self._capacity.skip()
         return any(
             self._tx.one("groups_passed_over", lanes=lanes, seen=seen, skip=skip).value
@@ -212,7 +228,11 @@ class StartableTasks:
         )
 
     def write(self) -> None:
-        """Save the new usage, close blocked groups, and reopen groups of resources with spare capacity."""
+        """Save the new usage and update which task groups claims can see.
+
+        Blocked groups are hidden. Groups that were waiting for a resource become visible again if the
+        resource has spare capacity.
+        """
         tx, capacity = self._tx, self._capacity
         for reopening in self._next_held():
             reopening.write(tx)
@@ -230,7 +250,11 @@ class StartableTasks:
         capacity.reservations.write()
 
     def _close(self) -> None:
-        """Move served groups to the back, and close those that are empty or blocked."""
+        """Update the task groups that this transaction has read.
+
+        A group that supplied a task moves to the end of the round-robin order. A group that is empty or
+        blocked is hidden from later claims.
+        """
         marks, lined_up = [], []
         for number, group in sorted(self._groups.items()):
             hold, held = self._capacity.hold(group), None
@@ -250,7 +274,11 @@ class StartableTasks:
             self._tx.save_any("line_up_group", lined_up)
 
     def _next_held(self) -> Iterator[Reopening]:
-        """Yield the groups to reopen for each resource flagged `more`, and clear the flag if none can."""
+        """Yield the updates that make waiting task groups visible to claims again.
+
+        Only resources with the `more` flag are checked. The flag means that more groups may be waiting for
+        the resource. It is cleared if none of those groups can proceed.
+        """
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
                 admitted = list(self._admitted(name, usage, self._first_held, None))
@@ -259,9 +287,10 @@ class StartableTasks:
                 yield from admitted
 
     def _scan(self, filters: Filters, depth: int, needed: int) -> Scan:
-        """Scan the first `depth` tasks without resources, and the first `depth` unblocked groups.
+        """Read the first `depth` tasks that use no resources, and the first `depth` unblocked task groups.
 
-        Read one task per group, or `needed` tasks from a group that may have to supply several.
+        Normally one task is read from each group. If a group may have to supply several tasks, up to `needed`
+        are read.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -291,11 +320,11 @@ class StartableTasks:
         return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
 
     def _group_number(self, task: TaskRow) -> int:
-        """Return the number of a task's group."""
+        """Return the number that identifies the group to which a task belongs."""
         return self._group_of[task.lane, task.priority, task.uses or ""]
 
     def _free_groups(self, lanes: str, wanted: int) -> list[GroupRow]:
-        """Return the first `wanted` open groups whose first task may start."""
+        """Return up to `wanted` task groups whose first task may start, in claim order."""
         capacity, limit = self._capacity, wanted
         while True:
             groups: list[GroupRow] = self._tx.all(
@@ -312,7 +341,10 @@ class StartableTasks:
             limit *= 4
 
     def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
-        """Load the groups' resources, and return the groups whose resources could all be locked."""
+        """Load and lock the usage rows of the resources that the task groups need.
+
+        Return the groups, omitting any group that needs a row that another transaction has locked.
+        """
         usages, queue = self._capacity.usages, self._queue.queue
         names = self._capacity.read(groups)
         unread = {name for name in names if ("", name) not in usages}
@@ -332,7 +364,10 @@ class StartableTasks:
         ]
 
     def _held(self, usages: dict[str, Usage], lanes: str | None) -> dict[str, str]:
-        """Return the rank of the first held group for each key whose resource has spare capacity."""
+        """Find the first waiting task group for each resource that has spare capacity.
+
+        Return the groups' ranks (positions in claim order), keyed by `Hold.key`.
+        """
         holds = {hold.key: hold for name, usage in usages.items() for hold in self._lifted_holds(name, usage)}
         if not holds:
             return {}
@@ -344,7 +379,10 @@ class StartableTasks:
         return first
 
     def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Yield a hold for each way of using a resource that its current usage no longer blocks."""
+        """Yield the blocks on a resource that no longer apply, given the resource's current usage.
+
+        Each `Hold` stands for one way of using the resource, such as shared use or an exclusive lock.
+        """
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
                 if mark == TOGETHER:
@@ -355,7 +393,10 @@ class StartableTasks:
     def _admitted(
         self, name: str, usage: Usage, first: dict[str, str], lanes: str | None
     ) -> Iterator[Reopening]:
-        """Yield reopenings for a resource's held groups that neither usage nor a reservation blocks."""
+        """Yield the updates that make a resource's waiting task groups visible to claims again.
+
+        Groups keep waiting if the resource's current usage or an earlier lock request still blocks them.
+        """
         for hold in self._lifted_holds(name, usage):
             if hold.key in first:
                 rank = self._capacity.reservations.first(hold.mark, name)
@@ -368,7 +409,11 @@ class StartableTasks:
         return self._tx.one("lanes_matching", queue=self._queue.queue, kinds=kinds, effects=effects).value
 
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
-        """Return the matching lanes whose kinds are not blocked, and True if those are all the lanes."""
+        """Return a JSON array of the lanes that a claim may search, and whether that is every lane.
+
+        A lane is one combination of queue, kind and effect class. A lane is excluded if it does not match
+        `filters`, or if its kind is paused or at its limit.
+        """
         lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
         if not blocked:
             return lanes, filters == (None, None)
@@ -377,7 +422,10 @@ class StartableTasks:
         return json_text(sorted(numbers - {*msgspec.json.decode(without, type=list[int])})), False
 
     def _fitting(self, scan: Scan, limit: int, taken: set[int]) -> tuple[list[TaskRow], bool]:
-        """Return the first tasks that may start together, and True if a deeper scan would find no more."""
+        """Return the first tasks in `scan` that may all start concurrently.
+
+        Also return a flag that is true if reading further would find no more such tasks.
+        """
         tried: dict[Target, Usage] = {}
         found: list[TaskRow] = []
         for task in scan.tasks:
@@ -399,7 +447,11 @@ class StartableTasks:
         return task.uses is None or reservations.rank(task) <= self._capacity.last_admitted(task.uses)
 
     def _targets(self, task: TaskRow) -> list[tuple[str, Target]]:
-        """Return a (mark, target) pair for everything that can block a task."""
+        """List everything whose limits can block a task: the queue, the task's kind and the task's resources.
+
+        Each entry is a (mark, target) pair. The mark says how the task uses the target, such as shared or
+        locked.
+        """
         own = [(TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages]
         return own + used_by(task.uses or "[]")
 
@@ -410,7 +462,7 @@ class StartableTasks:
             usages[target].start(mark, self._tx.now)
 
     def _round_robin(self, tasks: list[TaskRow]) -> list[TaskRow]:
-        """Sort grouped tasks by priority, then round-robin across groups."""
+        """Sort tasks by priority. Within one priority, take one task from each task group in turn."""
         places: Counter[int] = Counter()
         ordered = []
         for task in tasks:
@@ -420,9 +472,10 @@ class StartableTasks:
         return [task for _, task in sorted(ordered, key=lambda pair: pair[0])]
 
     def _reopen_more(self, filters: Filters, above: int) -> None:
-        """Reopen held groups above a priority that this claim could now use, and rerun the claim.
+        """Rerun the claim if it could now use waiting task groups with a priority higher than `above`.
 
-        The number of groups doubles with each rerun, so the total work stays linear.
+        Raise `Overdue` with a step that makes those groups visible to claims again. The number of groups
+        doubles with each rerun, so the total work stays linear in the number of groups.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -464,7 +517,10 @@ def _merged(ungrouped: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
 
 
 def _add_usage_rows(queue: int, names: list[str], tx: Transaction, runtime: Runtime) -> int:
-    """Create the usage rows for resources of tasks that were moved from another queue."""
+    """Create the missing usage rows for the named resources.
+
+    A row can be missing if a task that uses the resource was moved here from another queue.
+    """
     runtime.reach("settle.read")
     tx.save_any("add_limit_state", [Known(queue, name) for name in names])
     runtime.reach("settle.written")

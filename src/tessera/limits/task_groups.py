@@ -1,8 +1,8 @@
-"""Maintain task groups: sets of tasks with the same lane, priority and resources.
+"""Maintain task groups: sets of tasks with the same queue, kind, effect class, priority and resources.
 
-A claim reads only open groups, and closes a group whose tasks cannot start. Any change that may unblock a
-group must reopen it: call `ready` when a task becomes claimable, and `freed` when leases end. Opening a group
-is always safe, because claims check the limits again.
+A group is either open or closed. A claim reads only open groups, and closes a group whose tasks cannot start.
+Any change that may unblock a group must reopen the group: call `ready` when a task becomes claimable, and
+`freed` when leases end. Opening a group is always safe, because claims check the limits again.
 
 Why: docs/decisions/limits.md#claims-examine-groups-not-tasks
 """
@@ -22,7 +22,10 @@ from tessera.storage.port import Transaction
 
 
 class ReadyTask(reservations.Requesting, Protocol):
-    """The fields of a new or stored task that determine its group."""
+    """The fields of a task that determine which task group it belongs to.
+
+    The task may be new or already stored.
+    """
 
     @property
     def kind(self) -> str: ...
@@ -35,7 +38,7 @@ class ReadyTask(reservations.Requesting, Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """A group to open because it has a claimable task."""
+    """A task group that has gained a claimable task and must be made visible to claims."""
 
     queue: int
     kind: str
@@ -46,7 +49,7 @@ class Opened(Struct, frozen=True):
 
 
 class Known(Struct, frozen=True, order=True):
-    """The key of a row in `limit_states`."""
+    """The primary key of a row in the `limit_states` table."""
 
     queue: int
     resource: str
@@ -54,7 +57,10 @@ class Known(Struct, frozen=True, order=True):
 
 
 class Freed(Struct, frozen=True):
-    """The usage that ended leases return to a resource. `limit` is the number of groups to reopen."""
+    """The amounts to subtract from a resource's usage because leases have ended.
+
+    `limit` is the maximum number of waiting task groups to make visible to claims again.
+    """
 
     queue: int
     resource: str
@@ -65,7 +71,10 @@ class Freed(Struct, frozen=True):
 
 
 def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
-    """Return (queue, level) pairs for the queues whose `limited` level the new tasks raise."""
+    """Find the queues whose `limited` level must be raised because new tasks use resources or locks.
+
+    The level decides which checks a claim runs. Return (queue, required level) pairs.
+    """
     needed: dict[int, int] = {}
     for task in new:
         if resources.has_lock(task.uses):
@@ -79,7 +88,7 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
 
 
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
-    """Save the `limited` levels that `unlimited` returned."""
+    """Raise the `limited` level of each queue, given the (queue, level) pairs that `unlimited` returned."""
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)
 
@@ -97,10 +106,10 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 
 
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
-    """Open the groups of tasks that have become claimable, and add their lock requests.
+    """Make the task groups of newly claimable tasks visible to claims, and add the tasks' lock requests.
 
-    Call this when a task becomes ready without a delay, and when a claimable task changes queue, kind or
-    priority.
+    Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
+    claimable task changes.
     """
     opened: dict[tuple[object, ...], Opened] = {}
     for task in tasks:
@@ -113,7 +122,10 @@ def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
 
 
 def freed(tx: Transaction, tasks: Iterable[reservations.Requesting]) -> None:
-    """Free the resources of ended leases. Call this once per lease, in the transaction that ends it."""
+    """Free the resources that tasks used under leases that have now ended.
+
+    Call this once per lease, in the transaction that ends the lease.
+    """
     counts: dict[tuple[int, str], dict[str, int]] = {}
     for task in tasks:
         if task.uses is not None:

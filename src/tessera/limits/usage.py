@@ -1,4 +1,4 @@
-"""Track the usage of a queue, its kinds and its resources against their limits."""
+"""Track how much of each limit is in use, for a whole queue and for each kind and resource in the queue."""
 
 from __future__ import annotations
 
@@ -33,7 +33,11 @@ UNLIMITED = Rule("", "", None, None)
 
 @lru_cache(maxsize=256)
 def _rules(text: str) -> tuple[Mapping[Target, Rule], Sequence[Rule]]:
-    """Parse a queue's limits into exact rules by target, and wildcard rules, longest prefix first."""
+    """Parse a queue's limits from JSON, and return the exact rules and the wildcard rules.
+
+    The exact rules are keyed by (kind, resource). The wildcard rules are sorted with the longest prefix
+    first.
+    """
     found = msgspec.json.decode(text, type=list[Rule])
     exact = {(rule.kind, rule.resource): rule for rule in found}
     wildcards = sorted(
@@ -59,7 +63,10 @@ class Rules:
         self._text: str = tx.one("limits_of", queue=queue).value
 
     def of(self, kind: str, resource: str) -> Rule:
-        """Return the rule for a kind or a resource, or for the whole queue if both are empty."""
+        """Return the limit on a kind or a resource.
+
+        If both arguments are empty, return the limit on the whole queue.
+        """
         return _rule(self._text, kind, resource)
 
 
@@ -79,7 +86,7 @@ class Usage:
             self.starts = [(at, tasks) for at, tasks in found if now < at + MINUTE_US]
 
     def copy(self) -> Usage:
-        """Return a copy for trying out starts without changing this usage."""
+        """Return a copy on which task starts can be simulated without changing the original."""
         other = Usage.__new__(Usage)
         for name in Usage.__slots__:
             setattr(other, name, getattr(self, name))
@@ -87,7 +94,11 @@ class Usage:
         return other
 
     def opens_at(self, mark: str, now: int) -> int:
-        """Return when a task with this mark may start: 0 for now, `NEVER_US` if a lease must end first."""
+        """Return the earliest time at which this usage allows another task to start.
+
+        `mark` says how the task would use the resource, such as shared or locked. Return 0 if the task may
+        start now, or `NEVER_US` if a lease must end first.
+        """
         if mark == USED_INSIDE:
             return NEVER_US if self.alone else 0
         if self.row.paused_until is not None and now < self.row.paused_until:
@@ -109,7 +120,10 @@ class Usage:
         return 0
 
     def start(self, mark: str, now: int) -> None:
-        """Count the start of a task with this mark."""
+        """Add one started task to the usage.
+
+        `mark` says how the task uses the resource, such as shared or locked.
+        """
         if mark in (INSIDE, USED_INSIDE):
             self.inside += 1
             return
@@ -125,12 +139,15 @@ class Usage:
                 self.starts.append((now, 1))
 
     def recheck_at(self, instant: int) -> None:
-        """Schedule the reopening of held groups, unless `instant` is 0 or `NEVER_US`."""
+        """Schedule another check of the blocked tasks at `instant`.
+
+        Do nothing if `instant` is 0 or `NEVER_US`.
+        """
         if 0 < instant < NEVER_US and (self.due is None or instant < self.due):
             self.due = instant
 
     def used(self) -> Used:
-        """Return the change since the row was read."""
+        """Return how the usage has changed since it was read from the database."""
         row = self.row
         started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
         return Used(
@@ -147,7 +164,10 @@ class Usage:
         )
 
     def after(self) -> LimitStateRow:
-        """Return the updated row. Lease counts of queues and kinds are computed on demand, not stored."""
+        """Return the database row with the updated usage.
+
+        For a queue or a kind, the row stores 0 leases, because those leases are counted on demand.
+        """
         counted = not self.row.resource
         started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
         return structs.replace(
@@ -162,7 +182,11 @@ class Usage:
 
 
 def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow) -> Usage:
-    """Build the usage for a row. For a queue or kind with a concurrency limit, count its leases."""
+    """Build a `Usage` from a database row.
+
+    If the row belongs to a queue or a kind that has a concurrency limit, run a query to count the current
+    leases.
+    """
     limit, leased = rules.of(row.kind, row.resource), row.leased
     if not row.resource and limit.at_once is not None:
         leased = tx.one("leased_of_kind", queue=row.queue, kind=row.kind).value

@@ -1,6 +1,7 @@
-"""Read-only statistics about the ready tasks of a limited queue, such as how many are blocked.
+"""Read-only statistics about the ready tasks of a queue that has limits, such as how many tasks are blocked.
 
-The queries apply the same rules as a claim to the first groups, so they do not depend on an earlier claim.
+These functions check the first task groups against the limits themselves, with the same rules as a claim. The
+results are therefore correct even if no claim has yet marked those groups as blocked.
 """
 
 from __future__ import annotations
@@ -18,7 +19,10 @@ from tessera.storage.port import Transaction
 
 
 def held_back(tx: Transaction, queue: QueueRow) -> int:
-    """Count the ready tasks that a limit, a pause, a lock or a reservation blocks, up to a bound."""
+    """Count the ready tasks that are blocked by a limit, a pause, a lock or a reservation.
+
+    Counting stops at `HELD_BACK_COUNTED_MAX`.
+    """
     if not queue.limited:
         return 0
     capacity, bound = Capacity(tx, queue, locking=False), HELD_BACK_COUNTED_MAX
@@ -37,7 +41,11 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
 
 
 def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[str, int]:
-    """Count ready tasks of the caller's kinds for each effect class that its key lacks, up to a bound."""
+    """Count the ready tasks that the caller cannot claim because its API key lacks their effect class.
+
+    Return the counts keyed by effect class. Only kinds that the API key allows are counted, and each count
+    stops at `HELD_BACK_COUNTED_MAX`.
+    """
     if caller.effects is None:
         return {}
     lanes: dict[int, list[int]] = {}
@@ -49,7 +57,11 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
 
 
 def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
-    """Count the tasks in the given lanes, plus those after a rank in each (group, rank) pair."""
+    """Count the claimable tasks in `lanes` and in `groups`, up to `HELD_BACK_COUNTED_MAX`.
+
+    A lane is one combination of queue, kind and effect class. `groups` contains (task group, rank) pairs. In
+    each group, only the tasks that come after that rank in claim order are counted.
+    """
     bound = HELD_BACK_COUNTED_MAX
     count: int = tx.one(
         "tasks_held_back", lanes=json_text(lanes), groups=json_text(groups), limit=bound
@@ -58,10 +70,10 @@ def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> 
 
 
 def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return when the oldest task that no resource blocks became ready, or None.
+    """Return the time at which the longest-waiting task became ready, ignoring tasks that a resource blocks.
 
-    `health` already has that time for tasks without resources. Pauses and limits of the whole queue or of a
-    kind are ignored, so that they do not hide the age of the backlog.
+    Return None if there is no such task. For tasks without resources, the time is taken from `health`. Pauses
+    and limits on the whole queue or on a kind are ignored, because they would hide the age of the backlog.
     """
     if not queue.limited or not health.ready:
         return health.oldest_ready_at
@@ -71,7 +83,11 @@ def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int 
 
 
 def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[list[LaneRow], list[LaneRow]]:
-    """Split a queue's lanes into free and blocked, by the limits and pauses of the queue and its kinds."""
+    """Return a queue's unblocked lanes and its blocked lanes, as two lists.
+
+    A lane is one combination of queue, kind and effect class. A lane is blocked if the queue or the kind is
+    paused or at its limit.
+    """
     lanes: list[LaneRow] = tx.all("lanes_of_queue", queue=queue.queue)
     if capacity.opens_at([(TOGETHER, QUEUE)]):
         return [], lanes
@@ -80,7 +96,10 @@ def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[l
 
 
 def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
-    """Return the first groups in `lanes` (a JSON array) that no resource blocks."""
+    """Return the first task groups that are not blocked by any resource.
+
+    `lanes` is a JSON array of the lanes (combinations of queue, kind and effect class) to search.
+    """
     limit = HELD_BACK_COUNTED_MAX
     while True:
         groups: list[WaitingGroup] = tx.all(

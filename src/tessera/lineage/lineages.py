@@ -1,7 +1,7 @@
-"""Find a task's lineage: the task and all its predecessors and successors through requeues.
+"""Find a task's lineage: the original task and all the tasks that requeues created to replace it.
 
-Only `tasks.requeued_from` is stored. A requeue always extends the current task, so a lineage is a chain, but
-stores written by earlier releases can contain branches.
+The only stored link is `tasks.requeued_from`. A requeue always continues from the lineage's current task, so
+a lineage is a chain. In stores written by earlier releases, however, a lineage can have branches.
 
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """
@@ -19,7 +19,10 @@ from tessera.storage.port import Transaction
 
 
 class Lineages:
-    """A cache of task lineages. The lineage of a task that was never requeued is empty."""
+    """A cache of lineages. A lineage is a task together with the tasks that requeues created to replace it.
+
+    The lineage of a task that was never requeued is empty.
+    """
 
     def __init__(self, tx: Transaction, serials: Iterable[int] = ()) -> None:
         self._tx = tx
@@ -37,22 +40,29 @@ class Lineages:
         self._members |= {row.serial: by_origin[row.origin] for row in rows}
 
     def members(self, serial: int) -> Sequence[Member]:
-        """Return the tasks of this task's lineage, oldest first."""
+        """Return all tasks in the same lineage (chain of requeues) as the given task, oldest first."""
         return self._members.get(serial, ())
 
     def serials(self, serial: int) -> list[int]:
-        """Return the serials of this task's lineage, which always include its own."""
+        """Return the serials (row numbers) of all tasks in the given task's lineage.
+
+        The given task is always included.
+        """
         return [member.serial for member in self.members(serial)] or [serial]
 
     def origin(self, serial: int) -> int:
-        """Return the serial of the first task, which identifies the lineage."""
+        """Return the serial (row number) of the first task in the given task's lineage.
+
+        This number identifies the lineage.
+        """
         members = self.members(serial)
         return members[0].serial if members else serial
 
     def current(self, serial: int) -> int:
-        """Return the serial of the lineage's unfinished task, or of its newest task if all have ended.
+        """Return the serial (row number) of the task that currently represents a lineage.
 
-        A successful task takes precedence over later tasks that were cancelled.
+        This is the lineage's unfinished task, or the newest task if all have ended. A successful task takes
+        precedence over later tasks that were cancelled.
         """
         members = self.members(serial)
         if not members:
@@ -62,14 +72,18 @@ class Lineages:
         return next((member for member in uncancelled if member.state not in ENDED), newest).serial
 
     def successor(self, serial: int) -> Member | None:
-        """Return the newest successor that is not cancelled, or None if the failure is unresolved."""
+        """Return the newest task that replaces the given task, ignoring cancelled ones.
+
+        Return None if there is none.
+        """
         later = (member for member in reversed(self.members(serial)) if member.serial > serial)
         return next((member for member in later if member.state != CANCELLED), None)
 
     def with_dependencies(self, task: TaskRow) -> int:
-        """Return the serial of the task whose dependencies apply to this one, normally its own.
+        """Return the serial (row number) under which a task's dependencies are stored.
 
-        Earlier releases created successors without dependencies, so those use a predecessor's.
+        This is normally the task's own serial. In earlier releases, however, a requeue created the new task
+        without dependencies. Such a task uses the dependencies of a task that it replaced.
         """
         if task.dependencies:
             return task.serial
@@ -81,10 +95,11 @@ L = TypeVar("L", ListedTask, OutcomeRow)
 
 
 def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
-    """Sort children or dependencies, given oldest first, so that successors keep the original positions.
+    """Sort a task's children or dependencies so that a requeued task's replacement keeps its position.
 
-    Handlers match these lists to their inputs by index. A replaced child keeps its parent, so it is dropped
-    here. A replaced dependency is already unlinked.
+    `rows` must be sorted oldest first. Positions matter because handlers match these lists to their inputs by
+    index. A replaced child still points to its parent, so this function drops it from the list. A replaced
+    dependency is already unlinked and never appears in `rows`.
     """
     if all(row.requeued_from is None for row in rows):
         return rows
@@ -95,14 +110,18 @@ def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
 
 
 def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int, str]:
-    """Return the successor's id for each requeued dead or cancelled task, by the original serial."""
+    """Return the ids of the tasks that replace the dead or cancelled tasks in `rows`.
+
+    The result is keyed by the serial (row number) of the replaced task. Tasks that were not requeued are
+    omitted.
+    """
     failed = [row.serial for row in rows if row.state in FAILED]
     lineages = Lineages(tx, failed)
     return {serial: later.task_id for serial in failed if (later := lineages.successor(serial))}
 
 
 def current(tx: Transaction, task: TaskRow) -> TaskRow:
-    """Return the current task of a task's lineage: the task itself unless it was requeued."""
+    """Return the current replacement of a requeued task, or `task` itself if it was never requeued."""
     if task.state not in ENDED:
         return task
     serial = Lineages(tx, [task.serial]).current(task.serial)
@@ -110,7 +129,7 @@ def current(tx: Transaction, task: TaskRow) -> TaskRow:
 
 
 def history(tx: Transaction, task: TaskRow) -> list[int]:
-    """Return the serials of a task and of the earlier tasks of its lineage."""
+    """Return the serials (row numbers) of a task and of all the tasks that it replaced through requeues."""
     if task.requeued_from is None:
         return [task.serial]
     return [serial for serial in Lineages(tx, [task.serial]).serials(task.serial) if serial <= task.serial]

@@ -19,14 +19,17 @@ from tessera.storage.port import Transaction
 
 
 class Prerequisite(Struct, frozen=True):
-    """A child or dependency that a successor inherits."""
+    """A child or dependency of a requeued task. The replacement task inherits it."""
 
     task: TaskRow
     is_child: bool
 
 
 class Links:
-    """A cache of each lineage's current task and its prerequisites."""
+    """A cache of the current task in each lineage (chain of requeues).
+
+    The cache also contains the children and dependencies of those tasks.
+    """
 
     def __init__(self, tx: Transaction) -> None:
         self._tx = tx
@@ -37,7 +40,10 @@ class Links:
         self._without_output: set[int] = set()
 
     def load(self, serials: Iterable[int]) -> list[TaskRow]:
-        """Load the current task of each given task's lineage, and return the newly loaded ones."""
+        """For each given task, load the current task in its lineage (chain of requeues).
+
+        Return only the tasks that were not loaded before.
+        """
         named = list(serials)
         self.lineages.load(named)
         new = sorted({self.lineages.current(serial) for serial in named} - self._links.keys())
@@ -53,11 +59,17 @@ class Links:
         self.rows |= tasks.numbered(self._tx, set(serials) - self.rows.keys())
 
     def current(self, serial: int) -> TaskRow:
-        """Return the current task of a loaded lineage."""
+        """Return the task that currently stands in for the given task after any requeues.
+
+        Call `load` first.
+        """
         return self.rows[self.lineages.current(serial)]
 
     def prerequisites(self, task: TaskRow) -> list[Prerequisite]:
-        """Return an ended task's prerequisites, with the current task in place of each failed one."""
+        """Return the children and dependencies of an ended task.
+
+        If a child or dependency failed and was requeued, return its current replacement instead.
+        """
         found: dict[int, Prerequisite] = {}
         for link in self._links[task.serial]:
             row = self.rows[link.prerequisite]
@@ -69,7 +81,10 @@ class Links:
         return list(found.values())
 
     def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
-        """Return True if retention has removed a task's prerequisite, or the output of one in `needed`."""
+        """Return True if retention has removed something that a task needs in order to run again.
+
+        This can be one of the task's children or dependencies, or the output of a task in `needed`.
+        """
         sources = [task.serial] if task.dependencies else self.lineages.serials(task.serial)
         return not self._incomplete.isdisjoint(sources) or any(
             prerequisite.task.serial in self._without_output for prerequisite in needed
@@ -100,9 +115,13 @@ class Links:
 def waiters_of(
     tx: Transaction, lineages: Lineages, serials: Iterable[int], *waiter_states: int
 ) -> dict[int, list[Link]]:
-    """Return the links from waiters in the given states to the lineages' failed tasks, by origin.
+    """Find the parents and dependents of the failed tasks in the given lineages (chains of requeues).
 
-    A task without a lineage is assumed to have failed. Children that were already replaced are omitted.
+    Only parents and dependents in one of `waiter_states` are included. Return their links, keyed by the
+    serial (row number) of each lineage's first task.
+
+    A given task that was never requeued is assumed to have failed. Links to children that were already
+    replaced are omitted.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()
@@ -123,7 +142,10 @@ def waiters_of(
 
 
 def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:
-    """Return True if a parent or dependent of a failed task's lineage is dead and was not requeued."""
+    """Return True if a failed task has a parent or dependent that is dead and was not requeued.
+
+    The check also covers the other failed tasks in the same lineage (chain of requeues).
+    """
     lineages = Lineages(tx, [failed.serial])
     dead = [
         link.waiter for links in waiters_of(tx, lineages, [failed.serial], DEAD).values() for link in links

@@ -20,10 +20,10 @@ from tessera.storage.port import Transaction
 
 
 def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue) -> Successor:
-    """Run a dead task again by creating a successor that replaces it in its workflow.
+    """Run a dead task again by creating a successor: a new task that takes its place in the workflow.
 
-    The original task stays dead. While the successor is unfinished, requeuing again returns its id and
-    creates no new task.
+    The original task stays dead. While the successor is unfinished, requeuing again returns the successor's
+    id and creates no new task.
     """
     grants.require_admin(caller)
     dead = tasks.writable_task(tx, caller, request.task_id)

@@ -6,7 +6,10 @@ from tessera.core.rows import Row
 
 
 class Member(Row, frozen=True):
-    """One task of a lineage. `origin` is the serial of the lineage's first task."""
+    """One task in a lineage (chain of requeues).
+
+    `origin` is the serial (row number) of the lineage's first task.
+    """
 
     origin: int
     serial: int
@@ -18,7 +21,10 @@ class Member(Row, frozen=True):
 
 
 class Link(Row, frozen=True):
-    """A task (`waiter`) and one of its children or dependencies (`prerequisite`), both by serial."""
+    """A link from a task (`waiter`) to one of its children or dependencies (`prerequisite`).
+
+    Both fields are task serials (row numbers).
+    """
 
     waiter: int
     prerequisite: int
@@ -26,7 +32,7 @@ class Link(Row, frozen=True):
 
 
 class SavedState(Row, frozen=True):
-    """The number of resume inputs and checkpoints that a task has saved for its next attempt."""
+    """How many inputs (from `resume`) and how many checkpoints are stored for a task's next attempt."""
 
     serial: int
     inputs: int

@@ -1,4 +1,4 @@
-"""Select the tasks that a requeue covers, and reject those that could not run correctly again.
+"""Select the tasks to requeue, and reject any task that could not run correctly a second time.
 
 Each step loads data for a whole set of tasks, so the number of queries does not depend on the number of
 tasks.
@@ -31,7 +31,11 @@ _INPUTS_REMOVED: Final = (
 
 
 class Selected(Struct, frozen=True):
-    """A task selected for requeue: the id to report, the task to replace (`source`), and its successor."""
+    """A task that is selected for requeue.
+
+    `task_id` is the id to report to the caller, `source` is the task to replace, and `new` is the
+    replacement.
+    """
 
     task_id: str
     source: TaskRow
@@ -42,7 +46,10 @@ class Selected(Struct, frozen=True):
 
 
 class Selection:
-    """The tasks that one transaction requeues, at most one for each lineage."""
+    """The tasks that one transaction requeues.
+
+    At most one task is selected from each lineage (chain of requeues).
+    """
 
     def __init__(self, tx: Transaction, runtime: Runtime, caller: Caller, named: Sequence[TaskRow]) -> None:
         self._tx, self._runtime, self._caller = tx, runtime, caller
@@ -56,7 +63,7 @@ class Selection:
 
     @property
     def new_ids(self) -> dict[str, str]:
-        """The successors' ids by the ids of the requeued tasks."""
+        """The ids of the replacement tasks, keyed by the id of the requeued task."""
         return {
             selected.task_id: selected.new.task_id
             for selected in self.selected.values()
@@ -64,11 +71,14 @@ class Selection:
         }
 
     def current(self, task: TaskRow) -> TaskRow:
-        """Return the current task of a task's lineage."""
+        """Return the task that currently stands in for `task` after any requeues."""
         return self.links.current(task.serial)
 
     def continued_as(self, task: TaskRow) -> str | None:
-        """Return the id of a failed task's existing or planned successor, or None."""
+        """Return the id of the task that replaces a failed task, or None if there is none.
+
+        The replacement may already exist, or may be planned in this selection.
+        """
         if selected := self.selected.get(self.links.lineages.origin(task.serial)):
             return selected.new.task_id
         if (current := self.current(task)).state not in ENDED:
@@ -77,7 +87,11 @@ class Selection:
         return None if later is None else later.task_id
 
     def failed_prerequisites(self) -> dict[str, list[str]]:
-        """Map each selected task's id to the ids in the lineages of its failed prerequisites."""
+        """Return the ids of each selected task's failed children and dependencies.
+
+        The result is keyed by the id of the selected task. If a failed task is part of a lineage (chain of
+        requeues), the list includes every task in that lineage.
+        """
         members = self.links.lineages.members
         refused: dict[str, list[str]] = {task_id: [] for task_id in self.refused}
         return refused | {
@@ -92,10 +106,10 @@ class Selection:
         }
 
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
-        """Select a task whose lineage has ended.
+        """Select a task for requeue. The task and all its earlier replacements must have ended.
 
-        Raise `TesseraError` if the caller may not start it, its brief or inputs are gone, or its unique key
-        is taken.
+        Raise `TesseraError` if the caller may not start the task, if the task's brief or inputs are gone, or
+        if another task holds the same unique key.
         """
         source = self.current(task)
         grants.require_task_access(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
@@ -111,7 +125,10 @@ class Selection:
         self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed)
 
     def add_downstream(self, named: Sequence[TaskRow]) -> None:
-        """Select the dead tasks that ran without the result of a named task, transitively."""
+        """Also select the dead parents and dependents of the tasks in `named`.
+
+        They ran without the results of the named tasks. Repeat this for each newly selected task.
+        """
         resolved = [row.serial for row in named if self.continued_as(row) is not None]
         if not resolved:
             return
@@ -131,7 +148,10 @@ class Selection:
                     todo.append(lineages.origin(row.serial))
 
     def add_cancelled_children(self) -> None:
-        """Select children that were cancelled with a selected parent, so that it gets their results."""
+        """Also select the children that were cancelled together with a selected parent.
+
+        The requeued parent needs the results of these children.
+        """
         parents = list(self.selected.values())
         while parents:
             children = [
@@ -149,7 +169,10 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Return a warning, by task id, for each task that will still lack a result after this requeue."""
+        """Return a warning for each task that will still lack a child's or dependency's result.
+
+        The warnings are keyed by task id.
+        """
         return self._without_prerequisite() | self._left_behind()
 
     def _without_prerequisite(self) -> dict[str, str]:

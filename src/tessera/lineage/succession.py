@@ -1,4 +1,6 @@
-"""Create successors and link them into the workflows of the tasks they replace.
+"""Create the replacements (successors) of requeued tasks.
+
+Each successor is linked into the workflow in place of the original task.
 
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """
@@ -50,7 +52,11 @@ class Succession:
         self._with_checkpoint = [continued[item.serial] for item in saved if item.checkpoints]
 
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
-        """Create the successors and link them. `event_data` is added to the events of listed tasks."""
+        """Create the replacement tasks and link them to their parents, children, dependencies and dependents.
+
+        `event_data` is added to each `requeued` event, except for children that are requeued only because
+        they were cancelled with their parent.
+        """
         if not self._new:
             return
         rows, selected = self._links.rows, self._selected.values()

@@ -1,6 +1,7 @@
 """Parse the brief of a workspace task into its title, text and input.
 
-All three are stored as one JSON brief, so one hash protects them and one code path hands them out.
+All three are stored together as one JSON brief. One hash therefore protects all three, and the same code
+delivers them to workers.
 """
 
 from __future__ import annotations
@@ -13,7 +14,11 @@ from tessera.queue.models import Details
 
 
 def of_brief(brief: str, place: str) -> Details:
-    """Parse a workspace brief, or raise `InvalidRequest` naming `place` but none of the brief's content."""
+    """Parse the brief of a workspace task.
+
+    Raise `InvalidRequest` if the brief is invalid. The error message names `place` and never quotes the
+    brief.
+    """
     try:
         return msgspec.json.decode(brief, type=Details)
     except msgspec.MsgspecError as error:

@@ -19,7 +19,10 @@ from tessera.storage.port import Transaction
 
 
 def accepted(document: Raw, where: str) -> str:
-    """Return a brief as canonical JSON. Raise `InvalidRequest` unless it is an object."""
+    """Return a brief (task input) as canonical JSON.
+
+    Raise `InvalidRequest` if the brief is not a JSON object.
+    """
     brief = canonical(document, where, BRIEF_BYTES_MAX)
     if not brief.startswith("{"):
         raise InvalidRequest(f"{where}: must be an object")
@@ -39,18 +42,18 @@ class Brief(Struct, frozen=True):
 
 
 def hashes(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
-    """Return the stored hash of each task's brief, by task serial."""
+    """Return the stored hash of each task's brief, keyed by task serial (row number)."""
     return {row.serial: row.sha256 for row in tx.all("brief_hashes_of", serials=json_text(serials))}
 
 
 def intact(tx: Transaction, task: TaskRow) -> Brief | None:
-    """Return a task's brief, or None if it does not match its hash."""
+    """Return a task's brief, or None if the brief is missing or does not match its stored hash."""
     stored: BriefRow | None = tx.one("brief_of", serial=task.serial)
     return None if stored is None else read(stored)
 
 
 def each_intact(tx: Transaction, tasks: Sequence[TaskRow]) -> dict[int, Brief]:
-    """Return the briefs of several tasks by serial, omitting corrupt ones."""
+    """Return the briefs of several tasks, keyed by task serial (row number). Corrupt briefs are omitted."""
     if len(tasks) == 1:
         return {} if (single := intact(tx, tasks[0])) is None else {tasks[0].serial: single}
     stored: list[BriefRow] = tx.all("briefs_of", serials=json_text([task.serial for task in tasks]))
@@ -65,11 +68,17 @@ def read(stored: BriefRow | ReadyRow) -> Brief | None:
 
 
 def for_holder(tx: Transaction, task: TaskRow) -> Brief:
-    """Return the brief of a leased task, or `null` if it became corrupt after the claim."""
+    """Return the brief of a leased task.
+
+    If the brief became corrupt after the claim, return the JSON text `null`.
+    """
     return intact(tx, task) or Brief("null", None)
 
 
 def trace_of(tx: Transaction, _runtime: Runtime, task_id: str) -> str | None:
-    """Return the `traceparent` that a task was enqueued with, or None if it has none or does not exist."""
+    """Return the `traceparent` that a task was enqueued with.
+
+    Return None if the task has no `traceparent` or does not exist.
+    """
     found = tx.one("traceparent_of", task_id=task_id)
     return None if found is None else found.value

@@ -24,7 +24,11 @@ from tessera.storage.port import Transaction
 
 
 class Cancellation(Struct, frozen=True):
-    """A planned cancellation: the tasks, their unfinished descendants, and the tasks waiting for them."""
+    """A planned cancellation.
+
+    It contains the tasks to cancel, their unfinished descendants, and the tasks that are waiting for any of
+    these.
+    """
 
     roots: list[TaskRow]
     under: dict[int, list[Descendant]]  # descendants by the root's serial
@@ -53,7 +57,11 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
 
 
 def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
-    """Plan the cancellation of unfinished tasks. A descendant of another given task is not a root."""
+    """Plan the cancellation of unfinished tasks and their descendants.
+
+    If one task in `rows` is a descendant of another, it is cancelled as a descendant and is left out of
+    `roots`.
+    """
     under = {row.serial: tx.all("unfinished_under", serial=row.serial) for row in rows}
     below = {task.serial for descendants in under.values() for task in descendants}
     roots = [row for row in rows if row.serial not in below]
@@ -85,7 +93,7 @@ def write_cancellation(
 def _cancel_under(
     tx: Transaction, key_id: str | None, under: list[Descendant], reason: str, root: str
 ) -> None:
-    """Cancel descendants with set-based statements, and record one event for each."""
+    """Cancel descendant tasks with bulk SQL statements, and record one event for each task."""
     tx.write("cancel_tasks", serials=json_text([task.serial for task in under]), reason=reason, now=tx.now)
     if leased := [task.serial for task in under if task.state == LEASED]:
         tx.write("end_leases", serials=json_text(leased))

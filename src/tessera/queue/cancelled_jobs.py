@@ -1,4 +1,4 @@
-"""Ask a task's model jobs to stop when its lease ends.
+"""Ask a task's model jobs to stop when the task's lease ends.
 
 Operations read before they write, so call `running` in the read phase and `request_stop` in the write phase.
 
@@ -16,14 +16,20 @@ from tessera.storage.port import Transaction
 
 
 def running(tx: Transaction, serials: list[int]) -> dict[int, int]:
-    """Return the number of running jobs by task serial, omitting tasks that have none."""
+    """Count each task's running model jobs, keyed by task serial (row number).
+
+    Tasks without running jobs are omitted.
+    """
     if not serials:
         return {}
     return {row.serial: row.jobs for row in tx.all("jobs_running", serials=json_text(serials))}
 
 
 def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
-    """Count the other running jobs of a job's task, in the format of `running`."""
+    """Count the running model jobs that belong to the same task as `job`, excluding `job` itself.
+
+    The result has the same format as the result of `running`.
+    """
     jobs = running(tx, [job.serial]).get(job.serial, 0) - (job.status in JOB_RUNNING)
     return {job.serial: jobs} if jobs else {}
 

@@ -1,4 +1,4 @@
-"""Find the tasks that are next in line for the claims of one transaction."""
+"""Find the next tasks to lease, for all the claims in one transaction."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Scan = tuple[int, str | None, str | None]  # queue number, then kinds and effect
 
 
 class LimitCapacity(Struct):
-    """The capacity that claims use up in queues with concurrency limits, rate limits or resource locks."""
+    """Tracks how much of each limit and resource lock is used by the claims in one transaction."""
 
     tx: Transaction
     _by_queue: dict[int, StartableTasks] = field(default_factory=dict)
@@ -33,9 +33,10 @@ class LimitCapacity(Struct):
     def first(
         self, queue: QueueRow, filters: Filters, limit: int, demand: int, taken: set[int], *, single: bool
     ) -> list[TaskRow]:
-        """Return up to `limit` tasks that the queue's limits allow to start.
+        """Return up to `limit` tasks that may start under the queue's limits.
 
-        `single` enables a fast path. Set it if the transaction has only one claim, for one task.
+        `single` enables a fast path. Set it if the transaction contains only one claim and that claim asks
+        for one task.
         """
         startable = self._by_queue.get(queue.queue)
         if startable is None:
@@ -60,7 +61,7 @@ class LimitCapacity(Struct):
             startable.write()
 
     def seconds_until_available(self, queue: QueueRow) -> int:
-        """Return the number of seconds until a task that is blocked by a limit may be able to start."""
+        """Return how many seconds a worker should wait before it retries a claim that a limit blocked."""
         startable = self._by_queue.get(queue.queue)
         if startable is None:
             return RETRY_AFTER_SECONDS_MAX
@@ -71,7 +72,10 @@ class LimitCapacity(Struct):
 
 
 class CandidateTasks(Struct):
-    """The ready tasks that a transaction has read. Similar claims share a query, but never a task."""
+    """The ready tasks that a transaction has read.
+
+    Claims that ask for the same tasks share one query. Each task is still given to only one claim.
+    """
 
     tx: Transaction
     requests: Sequence[tuple[Caller, Claim]]
@@ -113,7 +117,7 @@ class CandidateTasks(Struct):
         return bool(found.value)
 
     def _demand(self, caller: Caller, request: Claim, limit: int) -> int:
-        """Return the total number of tasks wanted by this claim and all similar ones."""
+        """Return the total number of tasks requested by all claims with this claim's API key and filters."""
         if len(self.requests) == 1:
             return limit
         if not self._demands:
@@ -135,7 +139,7 @@ class CandidateTasks(Struct):
         return found
 
     def _read(self, scan: Scan, count: int) -> None:
-        """Read far enough to find `count` tasks that are not taken yet, if that many exist."""
+        """Read enough ready tasks to find `count` that no claim has taken yet, if that many exist."""
         queue, kinds, effects = scan
         limit = count + len(self.taken)
         if kinds is None and effects is None:

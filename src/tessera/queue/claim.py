@@ -40,7 +40,10 @@ Sources = tuple[list[QueueRow], Filters]  # the queues that a claim draws from, 
 
 
 class ScheduleHooks(Struct, frozen=True):
-    """The two calls that a claim makes to a queue's schedules. Each takes the queue's number."""
+    """The two callbacks through which a claim checks a queue's schedules.
+
+    Each callback takes the queue's number.
+    """
 
     require_current: Callable[[Transaction, Runtime, int], None]  # raises `Overdue` if a schedule is due
     next_due: Callable[[Transaction, Runtime, int], int | None]  # when a schedule next creates a task
@@ -57,7 +60,10 @@ class Assignment(Struct, frozen=True):
 
 
 class Assignments(Struct):
-    """The tasks assigned so far in a transaction. Queries do not see them until they are written."""
+    """The tasks assigned to claims so far in a transaction.
+
+    These assignments are not written yet, so database queries do not see them.
+    """
 
     all: list[Assignment] = field(default_factory=list)
     _by_key: dict[tuple[str | None, str], list[Assignment]] = field(default_factory=dict)
@@ -69,13 +75,13 @@ class Assignments(Struct):
         self.all += assigned
 
     def with_key(self, caller: Caller, queues: list[QueueRow], idempotency_key: str) -> list[Assignment]:
-        """Return the caller's earlier assignments from these queues with the same idempotency key."""
+        """Return the caller's earlier assignments in these queues that have the given idempotency key."""
         numbers = {queue.queue for queue in queues}
         earlier = self._by_key.get((caller.key_id, idempotency_key), [])
         return [assignment for assignment in earlier if assignment.queue.queue in numbers]
 
     def first_expiry(self, queue: QueueRow) -> int | None:
-        """Return the time at which the first of the queue's new leases expires."""
+        """Return the earliest expiry time among the leases that this transaction has assigned in a queue."""
         expiries = (each.after.expires_at for each in self.all if each.queue.queue == queue.queue)
         return min(filter(None, expiries), default=None)
 
@@ -92,7 +98,10 @@ class _ClaimGroup(Struct):
 def lease_tasks(
     tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]], schedules: ScheduleHooks
 ) -> list[Lease | Leases | Empty | TesseraError]:
-    """Process claims in order. Each gets the result or error that it would get in its own transaction."""
+    """Process several claims in order, in one transaction.
+
+    Each claim gets the same result or error as if it had run in a separate transaction.
+    """
     capacity, assignments = LimitCapacity(tx), Assignments()
     group = _ClaimGroup(schedules, CandidateTasks(tx, requests, capacity), assignments)
     outcomes = [result_or_error(_decide, tx, runtime, caller, request, group) for caller, request in requests]
@@ -111,7 +120,11 @@ def lease_tasks(
 def _decide(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Claim, group: _ClaimGroup
 ) -> list[Assignment] | list[Lease] | Empty:
-    """Return a claim's new assignments, its existing leases if it is a retry, or `Empty`."""
+    """Decide the outcome of one claim.
+
+    Return the newly assigned tasks, or `Empty` if no task is available. If the claim repeats an earlier
+    request, return the existing leases instead.
+    """
     signature = (caller, request.queue, request.queues, request.kinds, request.effect_classes)
     if group.last_checked is None or group.last_checked[0] != signature:
         group.last_checked = signature, _checked_sources(tx, runtime, caller, request, group.schedules)
@@ -144,7 +157,10 @@ def _write(tx: Transaction, assignments: list[Assignment]) -> None:
 def _checked_sources(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Claim, schedules: ScheduleHooks
 ) -> Sources:
-    """Check a claim's permissions, and raise `Overdue` if one of its queues has overdue work."""
+    """Check a claim's permissions, and return the queues and filters to search with.
+
+    Raise `Overdue` if one of the queues has overdue work, such as an expired lease.
+    """
     queues = [tasks.get_queue(tx, caller, name) for name in _queue_names(request)]
     for queue in queues:
         grants.require_queue_access(caller, queue.name)
@@ -164,7 +180,11 @@ def _choose(
     filters: Filters,
     candidates: CandidateTasks,
 ) -> list[tuple[TaskRow, QueueRow]]:
-    """Take the next tasks for a claim. With several queues, each task's queue is drawn by weight."""
+    """Take the next tasks for a claim.
+
+    If the claim names several queues, choose a queue at random for each task, in proportion to the queues'
+    weights.
+    """
     if len(queues) == 1:
         ready = [] if queues[0].paused else candidates.first(queues[0], filters, caller, request)
         chosen = [(task, queues[0]) for task in ready]
@@ -201,7 +221,10 @@ def _assign(
 def _with_handover(
     tx: Transaction, queue: QueueRow, leased: TaskRow, contents: Contents
 ) -> tuple[Contents, list[ShownRow]]:
-    """Add the task's handover to a lease's contents. Also return the instruction versions it delivers."""
+    """Add the task's handover (instructions, notes, questions and checkpoint) to a lease's contents.
+
+    Also return the rows that record which versions of the instructions the worker receives.
+    """
     assert leased.worker is not None
     assert leased.claimed_at is not None
     instructions, shown = handover.instructions_for(tx, queue, leased, leased.worker, leased.claimed_at)
@@ -237,7 +260,10 @@ def _existing_leases(
     key: str,
     assignments: Assignments,
 ) -> list[Lease]:
-    """Return the live leases claimed with this idempotency key, so that a lost response costs no attempt."""
+    """Return the live leases that were already claimed with this idempotency key.
+
+    A worker that lost the response can then repeat its claim without using up one of the task's attempts.
+    """
     by_number = {queue.queue: queue for queue in queues}
     held: list[TaskRow] = tx.all(
         "tasks_claimed_under", claim_key=key, key_id=caller.key_id, queues=json_text(list(by_number))
@@ -256,7 +282,7 @@ def _existing_leases(
 
 
 def _claim_order(task: TaskRow) -> tuple[object, ...]:
-    """Return a sort key that orders leases by claim time, and in queue order within one claim."""
+    """Return a sort key that orders leases by claim time, then by the task's priority, age and id."""
     return task.claimed_at, -task.priority, task.created_at, task.task_id
 
 
@@ -265,8 +291,8 @@ def _empty(
 ) -> Empty:
     """Build the response for a claim that found no task.
 
-    The caller should retry when the next work becomes due, within `RETRY_AFTER_SECONDS_MAX`, or after one
-    second if ready tasks are locked by another transaction.
+    The response tells the caller to retry when the next work becomes due, but after at most
+    `RETRY_AFTER_SECONDS_MAX` seconds. If another transaction has locked ready tasks, the delay is one second.
     """
     seconds = RETRY_AFTER_SECONDS_MAX
     for queue in queues:

@@ -51,7 +51,9 @@ class ParkedTasks(Struct, frozen=True):
 
 
 class ParkedTask(Struct, frozen=True):
-    """A parked task with its earlier inputs, its input schema, and the name of the API key that parked it."""
+    """A parked task, with its earlier inputs, its input schema, and the name of the API key that parked
+    it.
+    """
 
     view: TaskView
     parked_by: str | None
@@ -76,9 +78,10 @@ class Holder(Struct, frozen=True):
 
 
 class Family(Struct, frozen=True):
-    """A task's parent, dependencies, descendants and dependents, and the dependency edges among them.
+    """A task's parent, dependencies, descendants and dependents.
 
-    Each group is limited in size. `whole` is true if no relative was omitted.
+    `edges` lists the dependencies between these tasks. The number of relatives of each type is limited.
+    `whole` is true if no relative was omitted.
     """
 
     serial: int

@@ -17,7 +17,7 @@ from tessera.storage.port import Transaction
 
 
 class Waiter(Struct, frozen=True):
-    """A waiting task, and the number of its children and dependencies that are about to finish."""
+    """A waiting task, with counts of how many of its children and dependencies are about to finish."""
 
     task: TaskRow
     children: int
@@ -25,12 +25,15 @@ class Waiter(Struct, frozen=True):
 
 
 def awaiting(tx: Transaction, ended: Iterable[TaskRow]) -> list[Waiter]:
-    """Return the tasks waiting for the given ones. No query runs if none has a parent or dependents."""
+    """Return the tasks that are waiting for any task in `ended`.
+
+    No query runs if none of the ended tasks has a parent or dependents.
+    """
     return awaiting_any(tx, [task.serial for task in ended if task.parent is not None or task.dependents])
 
 
 def awaiting_any(tx: Transaction, serials: list[int]) -> list[Waiter]:
-    """Return the tasks waiting for the tasks with the given serials."""
+    """Return the tasks that are waiting for any task in `serials`, a list of task row numbers."""
     if not serials:
         return []
     held: list[HeldBack] = tx.all("awaiting", serials=json_text(serials))
@@ -39,7 +42,10 @@ def awaiting_any(tx: Transaction, serials: list[int]) -> list[Waiter]:
 
 
 def release(tx: Transaction, waiters: list[Waiter]) -> None:
-    """Decrease each waiter's pending counts, and make it ready if nothing else blocks it."""
+    """Subtract the finished children and dependencies from each waiting task's counts.
+
+    A task that has nothing left to wait for becomes ready.
+    """
     for waiter in waiters:
         task = waiter.task
         after = transitions.resolved(task, tx.now, waiter.children, waiter.dependencies)

@@ -35,9 +35,9 @@ from tessera.storage.port import Transaction
 def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskSpec) -> Enqueued:
     """Add a task to a queue.
 
-    The task is ready, or waiting if it has unfinished dependencies. If its id already exists in the queue, or
-    another task holds its `unique_key`, nothing changes: the response identifies the existing task and
-    reports whether its brief differs.
+    The new task is ready, or waiting if it has unfinished dependencies. Nothing changes if the queue already
+    has a task with the same id, or if another task holds the same `unique_key`. The response then identifies
+    the existing task and reports whether the two briefs differ.
     """
     planned = plan(tx, runtime, caller, [request])
     runtime.reach("enqueue.read")
@@ -82,7 +82,7 @@ class NewTasks(Struct, frozen=True):
 
 
 class _BatchState:
-    """The existing tasks that a batch refers to, and the tasks it has added so far."""
+    """The existing tasks that a batch refers to, and the new tasks that the batch has added so far."""
 
     def __init__(self, tx: Transaction, specs: Sequence[TaskSpec]) -> None:
         named: set[str] = set()
@@ -110,7 +110,10 @@ class _BatchState:
         return self.tasks.get(task_id) or self.removed.get(task_id)
 
     def dependency(self, task_id: str) -> NamedTask | None:
-        """Return the task to wait for when a spec depends on this id."""
+        """Return the task that a dependency on `task_id` refers to.
+
+        If that task was requeued, return its replacement.
+        """
         return self.replaced.get(task_id) or self.tasks.get(task_id)
 
     def add(self, task: NewTask, queue_name: str) -> None:
@@ -123,7 +126,10 @@ class _BatchState:
 def plan(
     tx: Transaction, runtime: Runtime, caller: Caller, specs: Sequence[TaskSpec], *, is_batch: bool = False
 ) -> NewTasks:
-    """Validate task specs and plan their insertion. In a batch, errors start with the spec's index."""
+    """Validate task specs and plan their insertion.
+
+    In a batch, each error message starts with the spec's index.
+    """
     known = _BatchState(tx, specs)
     new: list[NewTask] = []
     event_data: dict[str, str] = {}
@@ -191,7 +197,10 @@ def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
 def _planned(
     tx: Transaction, runtime: Runtime, caller: Caller, spec: TaskSpec, brief: str, known: _BatchState
 ) -> NewTask | NamedTask:
-    """Return the task to insert, or the existing task that has the spec's id or unique key."""
+    """Return the task to insert.
+
+    If a task with the spec's id or unique key already exists, return that task instead.
+    """
     unique_tasks.validate_uniqueness(spec)
     target = spec.queue, spec.kind, spec.effect_class
     if (queue := known.queues.get(target)) is None:
@@ -236,10 +245,11 @@ def _planned(
 
 
 def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[tuple[str, ...], int]:
-    """Return the ids of a spec's dependencies, and the number that are unfinished.
+    """Return the ids of a spec's dependencies, and how many of the dependencies are unfinished.
 
     Each dependency must exist in a queue that the API key can access. Workspace tasks are treated as missing,
-    even for an admin key, because a lease would expose their outputs.
+    even for an admin key. Otherwise the new task's lease would reveal their outputs to a worker outside the
+    workspace.
     """
     named = spec.depends_on
     found = {
@@ -259,7 +269,10 @@ def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[t
 
 
 def _cancel_at(tx: Transaction, spec: TaskSpec) -> int:
-    """Return the time at which the task is cancelled automatically, which must be after its delay."""
+    """Return the time at which the task will be cancelled automatically.
+
+    Raise `InvalidRequest` unless that time is after the end of the task's start delay.
+    """
     if spec.cancel_after_seconds <= spec.delay_seconds:
         raise InvalidRequest("cancel_after_seconds: must be greater than delay_seconds")
     return tx.now + int(spec.cancel_after_seconds * SECOND_US)

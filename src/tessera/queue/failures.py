@@ -1,10 +1,12 @@
-"""Handle a failed task: schedule a retry, or dead-letter it and write a tombstone.
+"""Handle a failed task: schedule a retry, or dead-letter the task.
 
-Operations read before they write, so call `plan` or `unreadable` in the read phase and `write` in the
-write phase.
+Dead-lettering also writes a *tombstone*, a searchable record of the failure.
 
-`tessera.recall.index` is imported only when a task is dead-lettered, to keep it out of the start-up time of
-`claim`, `heartbeat` and `submit`.
+Operations read before they write, so call `plan` or `unreadable` in the read phase and `write` in the write
+phase.
+
+`tessera.recall.index` is imported only when a task is dead-lettered, so that the import does not slow the
+start-up of `claim`, `heartbeat` and `submit`.
 """
 
 from __future__ import annotations
@@ -23,7 +25,11 @@ from tessera.storage.port import Transaction
 
 
 class Failure(Struct, frozen=True):
-    """A task's row before and after a failure, and its tombstone if it is dead-lettered."""
+    """A task's row before and after a failure.
+
+    If the task is dead-lettered, `tombstone` is the JSON record of the failure that agents can search for
+    later.
+    """
 
     before: TaskRow
     after: TaskRow
@@ -32,20 +38,23 @@ class Failure(Struct, frozen=True):
 
 
 def plan(tx: Transaction, runtime: Runtime, task: TaskRow, error: str | None) -> Failure:
-    """Plan the retry or dead-lettering of a task whose lease has failed."""
+    """Plan how to handle a failed attempt at a task: either retry the task or dead-letter it."""
     queue = tasks.queue_of(tx, task)
     after = transitions.failed(task, queue, tx.now, runtime.uniform(0.5, 1.0), error)
     return _dead_lettered(tx, task, after) if after.state == DEAD else Failure(task, after, None)
 
 
 def unreadable(tx: Transaction, task: TaskRow, error: str) -> Failure:
-    """Plan the dead-lettering of a ready task with a corrupt brief, so that it does not block the queue."""
+    """Plan to dead-letter a ready task whose brief is corrupt, so that the task does not block the queue."""
     after = transitions.unreadable(task, tx.now, error)
     return _dead_lettered(tx, task, after)
 
 
 def write(tx: Transaction, failure: Failure, key_id: str | None, **data: object) -> None:
-    """Write a planned failure, including the tombstone of a dead task."""
+    """Write a planned failure.
+
+    If the task is dead-lettered, also store and index a record of the failure (tombstone).
+    """
     before, after = failure.before, failure.after
     if failure.tombstone is None:
         tasks.move(tx, before, after, "retry_scheduled", key_id, failures=after.failures, **data)
@@ -81,10 +90,10 @@ def _tombstone(tx: Transaction, after: TaskRow) -> str:
 def tombstone(
     queue: QueueRow, task_id: str, kind: str, sha256: str | None, failures: int, error: str | None, at: int
 ) -> str:
-    """Build the JSON record that a dead-lettered task leaves behind.
+    """Build a tombstone: the JSON record that describes a dead-lettered task.
 
     Any API key with the `store` scope can read tombstones. For workspace tasks, the record therefore omits
-    the error and the brief's hash, which could confirm a guessed brief.
+    the error and the brief's hash. With the hash, a reader could check a guess at the brief's content.
     """
     secret = queue.workspace_id is not None
     return json_text(

@@ -30,7 +30,7 @@ from tessera.storage.port import Transaction
 
 
 def of_task(tx: Transaction, queue: QueueRow, task: TaskRow, instructions: list[Instructions]) -> Handover:
-    """Build a task's handover with the given instructions."""
+    """Build a task's handover: the instructions, notes, questions and progress that a worker receives."""
     report: ProgressRow | None = tx.one("progress_of", serial=task.serial)
     serials = json_text(lineages.history(tx, task))
     notes = tx.all("newest_notes", serials=serials, queue=queue.queue, limit=NOTES_WITH_LEASE_MAX)
@@ -46,12 +46,15 @@ def of_task(tx: Transaction, queue: QueueRow, task: TaskRow, instructions: list[
 
 
 def title_of(tx: Transaction, task: TaskRow) -> str:
-    """Return a task's title, or its kind if the title is empty."""
+    """Return a task's title. If the title is empty, return the task's kind."""
     return titles_of(tx, [task.serial]).get(task.serial) or task.kind
 
 
 def titles_of(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
-    """Return task titles by serial. A task with an empty brief may have an empty title."""
+    """Return task titles, keyed by task serial (row number).
+
+    A task with an empty brief may have an empty title.
+    """
     from tessera.queue import titles  # loads `tessera.recall`, which claims and heartbeats rarely need
 
     rows: list[TitleRow] = tx.all("titles_of", serials=json_text(list(serials)))
@@ -64,7 +67,10 @@ def titles_of(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
 
 
 def all_instructions(tx: Transaction, queue: QueueRow, kind: str | None = None) -> list[Instructions]:
-    """Return a queue's instructions with their text, optionally only those that apply to one kind."""
+    """Return a queue's instructions, including the full text.
+
+    If `kind` is given, return only the instructions that apply to it.
+    """
     rows: list[InstructionsRow] = tx.all("instructions_of", queue=queue.queue, kind=kind)
     return [instructions(queue, row) for row in rows if row.text]
 
@@ -72,9 +78,11 @@ def all_instructions(tx: Transaction, queue: QueueRow, kind: str | None = None) 
 def instructions_for(
     tx: Transaction, queue: QueueRow, task: TaskRow, worker: str, since: int
 ) -> tuple[list[Instructions], list[ShownRow]]:
-    """Return the instructions for a lease claimed at `since`, and the rows that record their delivery.
+    """Return the instructions to send with a lease, and the rows that record their delivery.
 
-    A worker receives the text of each version once. A repeated claim of the same lease gets the same text.
+    `since` is the time at which the lease was claimed. A worker receives the text of each version only once,
+    and later leases omit the text. If the worker repeats the claim for the same lease, the text is sent
+    again.
     """
     rows = all_instructions(tx, queue, task.kind)
     if not rows:
@@ -121,7 +129,11 @@ def progress(row: ProgressRow | None) -> Progress | None:
 def updated_progress(
     tx: Transaction, task: TaskRow, line: str | None, fraction: float | None, checkpoint: str | None
 ) -> ProgressRow:
-    """Return a task's updated progress row. Omitted fields keep their values from the same attempt."""
+    """Return a task's progress row with the given values applied.
+
+    If `line` or `fraction` is None, the value reported earlier in the same attempt is kept. If `checkpoint`
+    is None, the last checkpoint is kept, even from an earlier attempt.
+    """
     before: ProgressRow | None = tx.one("progress_of", serial=task.serial)
     row = before or ProgressRow(task.serial, task.fencing_token, None, None, None, None, None)
     if row.fencing_token != task.fencing_token:
@@ -136,19 +148,20 @@ def updated_progress(
 
 
 def questions(tx: Transaction, numbers: Sequence[int]) -> list[Question]:
-    """Return the numbered questions with their answers, oldest first."""
+    """Return the questions that have the given row numbers, with their answers, oldest first."""
     return [question(row) for row in question_rows(tx, numbers)]
 
 
 def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
-    """Return the rows of the numbered questions, oldest first."""
+    """Return the question rows that have the given row numbers, oldest first."""
     return tx.all("each_question", questions=json_text(list(numbers))) if numbers else []
 
 
 def question(row: QuestionRow) -> Question:
     """Convert a question row to its API model.
 
-    If the question parked its task, the input that resumed the task is the answer, unless the park timed out.
+    If the task was parked to wait for this question, the answer is the input that resumed the task. A timeout
+    does not count as an answer.
     """
     answer, author, at, timed_out = row.answer, row.answered_by, row.answered_at, False
     if answer is None and row.park_input is not None:
@@ -174,7 +187,10 @@ def question(row: QuestionRow) -> Question:
 
 
 def _with_room(found: list[Question]) -> list[Question]:
-    """Keep the newest answers that fit on a lease, and replace older ones with null."""
+    """Limit the total size of the answers sent with a lease.
+
+    Keep the newest answers, and replace older ones with null.
+    """
     room = ANSWERS_WITH_LEASE_BYTES_MAX
     fitted = []
     for item in reversed(found):

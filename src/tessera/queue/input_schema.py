@@ -39,7 +39,10 @@ def validate_schema(schema: str, where: str = "input_schema") -> None:
 
 
 def validate_input(document: str, schema: str, where: str = "input") -> None:
-    """Raise `InvalidRequest` with the path of the first violation if a document fails its schema."""
+    """Validate a JSON document against a schema.
+
+    On failure, raise `InvalidRequest` with the path of the first violation.
+    """
     try:
         error = next(_validator(schema).iter_errors(msgspec.json.decode(document)), None)
     except ValueError as cause:
@@ -83,7 +86,10 @@ def _path(steps: list[str | int]) -> str:
 
 
 def _names(schema: object) -> set[str]:
-    """Return every object key in a schema. Iterates instead of recursing, so deep schemas are safe."""
+    """Return every object key in a schema.
+
+    The search uses no recursion, so deep nesting cannot overflow the stack.
+    """
     names: set[str] = set()
     pending = [schema]
     while pending:

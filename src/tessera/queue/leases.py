@@ -48,8 +48,8 @@ def held(tx: Transaction, caller: Caller, task_id: str, fencing_token: int) -> t
 def require_live(tx: Transaction, caller: Caller, task: TaskRow, fencing_token: int) -> None:
     """Raise an error unless the caller holds the task's live lease.
 
-    For a lease past its deadline, raise `Overdue`: the engine records the expiry, and the rerun raises
-    `StaleLease`.
+    If the lease is past its deadline, raise `Overdue`. The engine then records the expiry and reruns the
+    operation, which raises `StaleLease`.
     """
     if task.state != LEASED or task.fencing_token != fencing_token:
         raise StaleLease
@@ -97,7 +97,10 @@ def heartbeat_contents(tx: Transaction, task: TaskRow) -> Contents:
 
 
 def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
-    """Load the contents of a new lease. A task without relatives or parks needs no queries."""
+    """Load the contents of a new lease.
+
+    No query runs for a task that has no related tasks and was never parked.
+    """
     if not (task.children or task.dependencies or task.parks or task.parent or task.requeued_from):
         return Contents(brief, None)
     room = LEASE_OUTPUTS_BYTES_MAX
@@ -125,9 +128,12 @@ def result_id(result: int) -> str:
 
 
 def _outcomes(rows: list[OutcomeRow], room: int) -> tuple[list[Outcome], int]:
-    """Convert rows to outcomes, including outputs while they fit in `room` bytes. Also return the room left.
+    """Convert the rows of children or dependencies to `Outcome` models.
 
-    An output that is too large or corrupt is replaced by null. Its hash and result id are still included.
+    Also return how many of the `room` bytes are left.
+
+    Outputs are included as long as they fit in `room` bytes. An output that is too large or corrupt is
+    replaced by null, but its hash and result id are still included.
     """
     outcomes = []
     for row in rows:

@@ -136,7 +136,11 @@ def _same_job(caller: Caller, known: JobRow, request: RegisterJob, now: int) -> 
 
 
 def _status_at(job: JobRow, now: int) -> str:
-    """Return a job's status at `now`. `ABANDONED` is derived from the time, so no reaper has to set it."""
+    """Return a job's status at `now`.
+
+    The status `ABANDONED` is computed from the time since the last report, so no background process has to
+    set it.
+    """
     is_silent = now - job.updated_at >= ABANDONED_AFTER_SECONDS * SECOND_US
     return ABANDONED if job.status == CANCEL_REQUESTED and is_silent else job.status
 
@@ -160,14 +164,18 @@ def _of_lease(job: JobRow, task: TaskRow) -> bool:
 
 
 def _require_unexpired(tx: Transaction, task: TaskRow) -> None:
-    """Raise `Overdue` if the lease is past its deadline, so that the expiry is processed first."""
+    """Raise `Overdue` if the lease is past its deadline, so that the engine records the expiry first."""
     assert task.expires_at is not None
     if tx.now >= task.expires_at:
         raise Overdue(partial(overdue.settle_task, task.serial))
 
 
 def _note(tx: Transaction, caller: Caller, event: str, job: JobRow, task: TaskRow, status: str) -> None:
-    """Record a job event with the lease's fencing token, and with its worker if the lease is still held."""
+    """Record an event for a model job.
+
+    The event includes the job's fencing token. It also names the worker, if that worker still holds the job's
+    lease.
+    """
     worker = task.worker if _of_lease(job, task) else None
     data = json_text({"job_id": job.job_id, "status": status})
     tx.event(event, job.queue, job.task_id, worker, job.fencing_token, caller.key_id, data)

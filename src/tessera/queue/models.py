@@ -181,8 +181,8 @@ class InUse(Answer, frozen=True):
 class Limits(Answer, frozen=True):
     """A queue's limits, current usage and pauses.
 
-    `held_back` is the number of ready tasks that they block, counted up to 1,000. `next` is the cursor of the
-    next page of resources, or null on the last page.
+    `held_back` is the number of ready tasks that limits or pauses block, counted up to 1,000. `next` is the
+    cursor of the next page of resources, or null on the last page.
     """
 
     queue: str
@@ -277,9 +277,12 @@ class EnqueuedBatch(Answer, frozen=True):
 
 
 class EnqueuedBatchElsewise(EnqueuedBatch, frozen=True):
-    """The response when some tasks of a batch already exist with different briefs, which are kept.
+    """The response when some tasks of a batch already exist with different briefs.
 
-    `other_briefs` holds their zero-based indexes. Over HTTP it is sent as a header, not in the body.
+    The existing briefs are kept.
+
+    `other_briefs` lists the zero-based indexes of those tasks. Over HTTP the list is sent as a header, not in
+    the body.
     """
 
     other_briefs: list[int]
@@ -370,8 +373,8 @@ class Empty(Answer, frozen=True):
 class Outcome(Answer, frozen=True):
     """The state and output of a child or dependency, as included in a lease.
 
-    `output` is the latest successful output. It is null if there is none, or if it is too large for the
-    lease, in which case `output_sha256` is set.
+    `output` is the latest successful output, or null if there is none. If the output is too large for the
+    lease, `output` is null and `output_sha256` is set.
     """
 
     task_id: str
@@ -403,11 +406,11 @@ class Note(Answer, frozen=True):
 
 
 class Question(Answer, frozen=True):
-    """A question about a task, with its answer if it has one.
+    """A question about a task, with the answer if there is one.
 
-    `park` is the number of the park that asked the question, or null if the worker kept working. `timed_out`
-    is true if that park timed out, and the question can then still be answered. `answered_at` is null until
-    there is an answer.
+    If the worker parked the task to wait for the answer, `park` is 1 for the task's first wait, 2 for the
+    second, and so on. If the worker kept working, `park` is null. `timed_out` is true if the wait timed out;
+    the question can still be answered. `answered_at` is null until there is an answer.
     """
 
     question_id: str
@@ -440,7 +443,7 @@ class Instructions(Answer, frozen=True):
 
 
 class Progress(Answer, frozen=True):
-    """The latest progress report of the attempt that `fencing_token` identifies."""
+    """The latest progress report for a task. `fencing_token` identifies the attempt that sent the report."""
 
     line: str | None
     fraction: float | None
@@ -453,7 +456,7 @@ class Handover(Answer, frozen=True):
 
     It contains the queue's instructions, the latest notes on the task and its queue, the latest questions and
     answers, and the last attempt's progress and checkpoint. If the answers are too large in total, the oldest
-    are null but keep their `answered_at`.
+    answers are replaced by null. Their `answered_at` stays set.
     """
 
     title: str
@@ -542,9 +545,9 @@ class LeaseText(Answer, frozen=True):
 class Release(Model, frozen=True):
     """A request to give up a lease without counting a failure.
 
-    The task can be claimed again after `delay_seconds`. `pause_seconds` stops tasks that use `resource` from
-    starting for that long. Without `resource`, the pause applies to the task's shared resources, or to its
-    kind if it has none.
+    The task can be claimed again after `delay_seconds`. For `pause_seconds`, no task that uses `resource` can
+    start. Without `resource`, the pause applies to the task's shared resources. If the task has no shared
+    resources, the pause applies to the task's kind.
     """
 
     task_id: KnownId
@@ -656,7 +659,10 @@ class Park(Model, frozen=True):
 
 
 class Resume(Model, frozen=True):
-    """The input for a parked task. If `park` is set, it must be the number of the task's current park."""
+    """The input for a parked task.
+
+    If `park` is set, it must equal the number of times that the task has been parked.
+    """
 
     task_id: KnownId
     input: Document
@@ -671,7 +677,7 @@ class Cancel(Model, frozen=True):
 
 
 class Reaped(Answer, frozen=True):
-    """The number of expired leases, due retries and timed-out parks that were processed."""
+    """The number of expired leases, due retries and timed-out waits for input that were processed."""
 
     reaped: int
 
@@ -754,7 +760,8 @@ class AskCounts(Model, frozen=True):
 class Counts(Answer, frozen=True):
     """The task counts of every queue.
 
-    If a recount was requested, `recount` holds its result and `agree` is true if both match.
+    If a recount was requested, `recount` contains the recounted numbers, and `agree` is true if they match
+    the stored counts.
     """
 
     as_of: str
@@ -816,8 +823,9 @@ class Events(Answer, frozen=True):
 
 
 class Details(Model, frozen=True):
-    """The content of a workspace task. An agent sees it only after its claim is won and the proof is
-    stored.
+    """The content of a workspace task.
+
+    An agent sees the content only after the agent has won the task and the proof of that claim is stored.
     """
 
     title: Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]

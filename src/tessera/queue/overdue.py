@@ -1,7 +1,8 @@
-"""Process overdue work: expire leases and tasks, start retries and delayed tasks, and time out parks.
+"""Process overdue work: expire leases and tasks, start retries and delayed tasks, and time out parked tasks.
 
 Each `settle_*` function runs in its own transaction and reads before it writes. An operation that finds
-overdue work raises `Overdue` with one of these functions. The engine runs it and then reruns the operation.
+overdue work raises `Overdue` with one of these functions. The engine runs that function and then reruns the
+operation.
 
 Why: docs/decisions/leases-and-claims.md#overdue-work-is-processed-first
 """
@@ -34,7 +35,7 @@ TIMED_OUT = '{"timed_out":true}'
 
 
 def require_none(tx: Transaction, queue: QueueRow) -> None:
-    """Raise `Overdue` if the queue has overdue work."""
+    """Raise `Overdue` if the queue has overdue work, such as an expired lease or a due retry."""
     if tx.quiet(queue.queue):
         return
     earliest = tx.one("earliest_due", queue=queue.queue).value
@@ -44,7 +45,7 @@ def require_none(tx: Transaction, queue: QueueRow) -> None:
 
 
 def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    """Process a bounded amount of a queue's overdue work, oldest first, and return the number of items.
+    """Process one batch of a queue's overdue work, oldest first. Return the number of items processed.
 
     If nothing could be processed, let the operation that raised `Overdue` continue anyway.
     """
@@ -82,7 +83,7 @@ def settle_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
 
 
 def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
-    """Cancel tasks that have passed their `cancel_at` time, and their unfinished descendants."""
+    """Cancel tasks whose `cancel_at` time has passed. Also cancel their unfinished descendants."""
     planned = cancel.plan_cancellation(tx, expired)
     runtime.reach("settle.read")
 

@@ -1,4 +1,4 @@
-"""Predicts the reads of queue operations from their requests, so that they share one round trip.
+"""Predict which queries a queue operation will run, so that they can be sent in one round trip.
 
 Why: docs/decisions/d1.md#reads-are-prefetched
 """
@@ -71,7 +71,7 @@ def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
 
 
 def _named_reads(operation: str, request: object) -> Iterator[Read]:
-    """Yield the reads for the queue and the task that a request names."""
+    """Yield the queries to prefetch for the queue and the task that a request names."""
     if isinstance(queue := getattr(request, "queue", None), str):
         yield Read("queue_named", (queue,))
     if isinstance(task_id := getattr(request, "task_id", None), str):
@@ -82,7 +82,11 @@ def _named_reads(operation: str, request: object) -> Iterator[Read]:
 
 
 def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
-    """Yield the reads for the queues and lanes of new tasks, and for the task ids that they mention."""
+    """Yield the queries to prefetch for an enqueue.
+
+    They look up each new task's queue and lane (combination of queue, kind and effect class), and every task
+    id in the specs.
+    """
     for name, kind, effect in {(spec.queue, spec.kind, spec.effect_class) for spec in specs}:
         queue = Read("queue_named", (name,))
         yield from (queue, Read("lane_of", (ColumnOf(queue, "queue"), kind, EFFECT_RANK[effect])))
@@ -91,7 +95,7 @@ def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
 
 
 def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
-    """Yield the read for the submitted tasks, then the reads for their idempotency keys."""
+    """Yield the queries to prefetch for submits: the task lookup, then the idempotency key lookups."""
     submits: list[Submit] = [
         submit for _, request in calls for submit in getattr(request, "submits", [request])
     ]
@@ -109,9 +113,10 @@ def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
-    """Return the first claim's kinds and effect classes, and the total limit of all claims like it.
+    """Return the kinds and effect classes that the first claim accepts, and the number of tasks to read.
 
-    Returns None if the claim will be rejected.
+    That number is the sum of the limits of all claims with the same API key and filters. Return None if the
+    first claim will be rejected.
     """
     try:
         kinds, effects = (
@@ -125,7 +130,10 @@ def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
 
 
 def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
-    """Yield the reads for a claim's candidate tasks, if an earlier operation has cached the queue."""
+    """Yield the queries that prefetch a claim's candidate tasks.
+
+    Yield nothing unless the queue's row is already cached.
+    """
     queue: QueueRow | None = planner.recall("queue_named", name=calls[0][1].queue)
     if queue is None:
         return
@@ -144,7 +152,10 @@ def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
-    """Yield the reads for the claimed queues and, for cached queues, their candidate tasks."""
+    """Yield the queries that prefetch the queues named in the claims.
+
+    If a queue's row is already cached, also yield the queries for that queue's candidate tasks.
+    """
     queues: dict[str, QueueRow] = {}
     for caller, request in calls:
         names = [name for name in dict.fromkeys((request.queue, *(request.queues or ()))) if name is not None]
@@ -180,7 +191,10 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
-    """Yield the brief reads that candidate rows already cover, unless their briefs were too large to send."""
+    """Yield (query, result) pairs for the briefs that arrived together with the candidate tasks.
+
+    Those queries then need not run. Yield nothing if any brief was too large to arrive with its task.
+    """
     briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
     if all(brief.brief is not None for brief in briefs):
         yield Read("briefs_of", (json_text([row.serial for row in rows]),)), briefs

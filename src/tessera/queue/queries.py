@@ -57,7 +57,7 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
 
 
 def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) -> TaskView:
-    """Get one task. With `follow`, get the latest successor of a requeued task."""
+    """Get one task. With `follow`, if the task was requeued, get its latest replacement instead."""
     row = task_rows.readable_task(tx, caller, request.task_id)
     if request.follow:
         row = lineages.current(tx, row)
@@ -110,7 +110,8 @@ def results(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
 def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts) -> Counts:
     """Get the task counts of every queue.
 
-    With `recount`, also count the task rows in the same snapshot and compare.
+    With `recount`, also count the task rows in the same snapshot, and compare the result with the stored
+    counts.
     """
     is_visible = _names(tx, caller)
     stored, as_of = _by_queue(tx.all("counts"), is_visible), rfc3339(tx.now)

@@ -9,9 +9,10 @@ from collections.abc import Iterable, Sequence
 
 
 def deal(weights: Sequence[int], available: Sequence[int], draws: Iterable[float]) -> list[int]:
-    """Choose a queue index for each random draw in [0, 1), until all queues are empty.
+    """Choose the queue that supplies each task of a claim, and return the queue indexes.
 
-    Only queues with tasks left are chosen, in proportion to their weights.
+    Each random number in `draws` is in [0, 1) and chooses one queue, with a probability proportional to the
+    queue's weight. Queues with no tasks left are never chosen. Stop early if all queues are empty.
     """
     remaining = list(available)
     order: list[int] = []

@@ -17,7 +17,10 @@ from tessera.storage.port import Transaction
 
 
 def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadLease) -> LeaseText:
-    """Read a slice of the JSON text of one part of a live lease. Only the lease holder may read it."""
+    """Read a byte range from one part of a live lease, such as the brief, as JSON text.
+
+    Only the lease holder may read it.
+    """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
     if task.state != LEASED or task.fencing_token != request.fencing_token:
@@ -34,7 +37,7 @@ def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadL
 
 
 def _part(tx: Transaction, task: TaskRow, part: str) -> bytes:
-    """Return the complete JSON text of one part of a lease."""
+    """Return the complete JSON text of one part of a lease, such as the brief."""
     if part in Handover.__struct_fields__:
         queue = tasks.queue_of(tx, task)
         context = handover.of_task(tx, queue, task, handover.all_instructions(tx, queue, task.kind))

@@ -44,19 +44,25 @@ def packed_key(idempotency_key: str) -> bytes:
 
 
 def own_key(task_id: str, fencing_token: int) -> str:
-    """Return the default idempotency key of a result. It can be derived, so it is not stored."""
+    """Return the default idempotency key of a result.
+
+    The key can be computed from the arguments, so it is never stored.
+    """
     return f"{task_id}:{fencing_token}"
 
 
 def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> str | None:
-    """Return the stored form of a result's idempotency key in hex, or None if it need not be stored."""
+    """Return the hex hash under which a result's idempotency key is stored.
+
+    Return None if the result has no key or has the default key, which is never stored.
+    """
     if idempotency_key is None or idempotency_key == own_key(task_id, fencing_token):
         return None
     return packed_key(idempotency_key).hex()
 
 
 def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
-    """Return the given key hashes that belong to results of removed tasks."""
+    """Return the idempotency key hashes in `hashes` that belong to results of removed tasks."""
     if not hashes or not _has_removals(tx):
         return set()
     keys = json_text([[digest, None, 0] for digest in hashes])
@@ -64,7 +70,7 @@ def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
 
 
 def of_tasks(tx: Transaction, task_ids: Iterable[str]) -> dict[str, list[RemovedTask]]:
-    """Return the remaining rows of removed tasks, by task id."""
+    """Return the rows that retention kept when it removed the given tasks, keyed by task id."""
     found: dict[str, list[RemovedTask]] = {}
     wanted = sorted({packed(task_id).hex() for task_id in task_ids})
     if wanted and _has_removals(tx):
@@ -74,7 +80,10 @@ def of_tasks(tx: Transaction, task_ids: Iterable[str]) -> dict[str, list[Removed
 
 
 def visible(tx: Transaction, caller: Caller, task_id: str) -> list[RemovedTask]:
-    """Return the remaining rows of a removed task, or none if its workspace is hidden from the caller."""
+    """Return the rows that retention kept when it removed a task.
+
+    Return an empty list if the task's workspace is hidden from the caller.
+    """
     rows = of_tasks(tx, [task_id]).get(task_id)
     return rows if rows and grants.sees_workspace(caller, rows[-1].workspace_id) else []
 
@@ -90,7 +99,10 @@ def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
 
 
 def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
-    """Return the results of removed tasks that were submitted with the given idempotency keys, by key."""
+    """Look up results by idempotency key, among the tasks that retention has removed.
+
+    Return the results keyed by idempotency key.
+    """
     if not keys or not _has_removals(tx):
         return {}
     rows: list[RemovedTask] = tx.all("removed_tasks_keyed", keys=key_lookups(keys))
@@ -132,10 +144,11 @@ def key_lookups(keys: Sequence[str]) -> str:
 
 
 def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool) -> Receipt:
-    """Return the original receipt for a repeated submit of a removed task.
+    """Return the original receipt when a submit is repeated after retention has removed the task.
 
-    Raise `IdempotencyConflict` if the key belongs to another task, existing (`is_taken`) or removed. Raise
-    `StaleLease` if the key is new.
+    Raise `IdempotencyConflict` if the idempotency key belongs to another task, whether or not that task was
+    removed. `is_taken` says that the key belongs to a task that still exists. Raise `StaleLease` if the key
+    was never used.
     """
     assert request.idempotency_key is not None
     rows = visible(tx, caller, request.task_id)

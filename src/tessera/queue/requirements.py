@@ -1,4 +1,8 @@
-"""Store the role and capabilities that workspace tasks require. Each combination gets one number."""
+"""Store the requirements of workspace tasks.
+
+A requirement is the role and the capabilities that an agent needs to claim a task. Each distinct requirement
+in a queue is stored once and identified by a number.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,10 @@ def capabilities_text(capabilities: Iterable[str]) -> str:
 
 
 def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, int], list[RequirementRow]]:
-    """Return the number of each requirement, and the rows to insert for the new ones."""
+    """Return the identifying number of each requirement in `wanted`.
+
+    Also return rows to insert for the new requirements.
+    """
     numbers: dict[Wanted, int] = {}
     missing: list[RequirementRow] = []
     for queue, role_id, capabilities in sorted(set(wanted)):
@@ -38,7 +45,11 @@ def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, in
 def inherited(
     tx: Transaction, parent: TaskRow, children: list[NewTask]
 ) -> tuple[list[NewTask], list[RequirementRow]]:
-    """Give children their parent's requirement in their own queues. Also return the rows to insert."""
+    """Return the children with the same required role and capabilities as their parent.
+
+    Requirements are stored per queue, so a child in another queue may need a new requirement row. Also return
+    the rows to insert.
+    """
     if parent.requirement is None:
         return children, []
     required: RequirementRow = tx.one("requirement_numbered", requirement=parent.requirement)

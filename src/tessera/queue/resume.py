@@ -18,8 +18,8 @@ from tessera.storage.port import Transaction
 def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -> TaskView:
     """Supply input to a parked task and make it ready.
 
-    The API key that parked the task cannot resume it, unless it is an admin key. If `park` is set, it must be
-    the number of the task's current park.
+    The API key that parked the task cannot resume it, unless the key is an admin key. If `park` is set, it
+    must equal the number of times that the task has been parked.
     """
     document = canonical(request.input, "input", INPUT_BYTES_MAX)
     task = resumable_task(tx, caller, request.task_id)
@@ -48,7 +48,8 @@ def resumable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
 def require_parked(tx: Transaction, task: TaskRow) -> None:
     """Raise `InvalidState` if the task is not parked.
 
-    The message says so if the task was already resumed, as happens when a form is submitted twice.
+    If the task was already resumed, the error message mentions that. This happens when a form is submitted
+    twice.
     """
     if task.state == WAITING and task.wait_reason == INPUT:
         return

@@ -8,12 +8,18 @@ from tessera.storage.port import Transaction
 
 
 def seconds_until_due(tx: Transaction, queue: QueueRow) -> int:
-    """Return the whole seconds until the queue's next timed change, between 1 and 30."""
+    """Return the number of seconds until the queue's next timed event, such as a retry or a lease expiry.
+
+    The result is a whole number from 1 to 30.
+    """
     return seconds_until(tx.one("earliest_due", queue=queue.queue).value, tx.now)
 
 
 def seconds_until(instant: int | None, now: int) -> int:
-    """Return the whole seconds until `instant`, between 1 and 30. Return 30 if `instant` is None."""
+    """Return the number of seconds until `instant`, rounded up and clamped to the range 1 to 30.
+
+    Return 30 if `instant` is None.
+    """
     if instant is None:
         return RETRY_AFTER_SECONDS_MAX
     return max(1, min(RETRY_AFTER_SECONDS_MAX, -((now - instant) // SECOND_US)))

@@ -44,7 +44,10 @@ class BacklogRow(Row, frozen=True):
 
 
 class HealthRow(CountsRow, frozen=True):
-    """A queue's counts, the time of its oldest claimable task, and its number of overdue leases."""
+    """A queue's task counts and its number of expired leases.
+
+    `oldest_ready_at` is the time at which the oldest claimable task became ready.
+    """
 
     oldest_ready_at: int | None
     expired_leases: int
@@ -103,7 +106,11 @@ class ReadyRow(TaskRow, frozen=True):
 
 
 class KeyHolder(Row, frozen=True):
-    """The latest task created with a unique key. See `unique_tasks.after_end` for `after_end`."""
+    """The latest task that was created with a given unique key.
+
+    `after_end` is how many microseconds the task keeps the key after succeeding, or None if claiming the task
+    frees the key.
+    """
 
     unique_key: str
     serial: int
@@ -143,7 +150,7 @@ class NamedTask(Row, frozen=True):
 
 
 class Descendant(Row, frozen=True):
-    """An unfinished descendant of a task, with its worker if it is leased."""
+    """An unfinished descendant of a task. `worker` is set if the descendant is leased."""
 
     serial: int
     task_id: str
@@ -156,7 +163,7 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A waiting task, and the number of its children and dependencies that are finishing."""
+    """A waiting task, with counts of how many of its children and dependencies are about to finish."""
 
     serial: int
     children: int
@@ -227,7 +234,10 @@ class ResultRow(Row, frozen=True):
 
 
 class StoredResultRow(Row, frozen=True):
-    """A submitted result as raw bytes, to be verified against its hash before it is returned."""
+    """A submitted result as raw bytes.
+
+    Verify the bytes against `sha256` before returning the result to a caller.
+    """
 
     result: int
     idempotency_key: str
@@ -333,7 +343,7 @@ class RequirementRow(Row, frozen=True):
 
 
 class LeafRow(Row, frozen=True):
-    """The fields of a removed task that a leaf of the receipt tree hashes."""
+    """The fields of a removed task that are hashed into one leaf of the Merkle tree of receipts."""
 
     leaf: int
     task: bytes
@@ -344,9 +354,10 @@ class LeafRow(Row, frozen=True):
 
 
 class RemovedTask(LeafRow, frozen=True):
-    """A record of a removed task: one of its results, or its final state if it ended without a result.
+    """A row that retention keeps after removing a task.
 
-    `found_by` is the hex hash of the idempotency key that matched, if the lookup was by key.
+    The row describes one of the task's results. If the task ended without a result, the row describes the
+    task's final state. If the row was looked up by idempotency key, `found_by` is the hex hash of that key.
     """
 
     removed_on: int
@@ -374,7 +385,8 @@ class NoteRow(Row, frozen=True):
 class QuestionRow(Row, frozen=True):
     """A question and its answer.
 
-    `park_input` is the input that ended the question's park: either an answer or the timeout marker.
+    If the task was parked to wait for the answer, `park_input` is the input that resumed the task: either the
+    answer or the timeout marker.
     """
 
     question: int

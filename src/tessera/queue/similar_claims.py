@@ -1,4 +1,4 @@
-"""Group claims that compete for the same tasks."""
+"""Identify claims that compete for the same tasks, so that they can share a query."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tessera.queue.models import Claim, ClaimBatch
 
 
 def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
-    """Return a key that is equal for claims that can receive the same tasks."""
+    """Return a value for grouping claims. Two claims with the same value can receive the same tasks."""
     return (
         caller.key_id,
         request.queue,

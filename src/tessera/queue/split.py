@@ -59,7 +59,10 @@ def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> 
 
 
 def _briefs(request: Split) -> list[str]:
-    """Run the checks that need no database access, and return the children's canonical briefs."""
+    """Validate the parts of a split request that need no database access.
+
+    Return the children's briefs as canonical JSON.
+    """
     named = [child.task_id for child in request.children if child.task_id is not None]
     if len(set(named)) < len(named):
         raise InvalidRequest("children: two children have the same task id")
@@ -118,16 +121,20 @@ def _child(
 
 
 def _uses(parent: TaskRow, child: Child) -> str | None:
-    """Return a child's resources: its own if it specifies any, otherwise its parent's."""
+    """Return the resources that a child task uses.
+
+    A child that specifies no resources inherits those of its parent.
+    """
     if child.uses is None and child.alone is None:
         return parent.uses
     return resources.encode(child.uses or [], child.alone or [])
 
 
 def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:
-    """Raise `InvalidRequest` unless a child is in the same workspace as its parent, or both are in none.
+    """Raise `InvalidRequest` if a child would not be in the same workspace as its parent.
 
-    In a workspace, the child must also have the kind and brief format of workspace tasks.
+    If the parent is in no workspace, the child must not be in one either. In a workspace, the child must also
+    have the kind and brief format of workspace tasks.
     """
     if queue.workspace_id != parent_queue.workspace_id:
         raise InvalidRequest(f"{place}.queue: must be in the same workspace as the parent's queue")

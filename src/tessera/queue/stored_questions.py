@@ -14,7 +14,10 @@ from tessera.storage.port import Overdue, Transaction
 
 
 class Resumption(Struct, frozen=True):
-    """A planned resume: the task before and after, the input, and the question that it answers."""
+    """A plan to resume a parked task.
+
+    It contains the task's row before and after resuming, the input, and the question that the input answers.
+    """
 
     before: TaskRow
     after: TaskRow
@@ -26,7 +29,10 @@ class Resumption(Struct, frozen=True):
 def question_values(
     task: TaskRow, key_id: str | None, text: str, schema: str | None, park: int | None
 ) -> dict[str, object]:
-    """Return the `insert_question` parameters for a question that the API key `key_id` asked about a task."""
+    """Return the parameters of the `insert_question` statement for a question about a task.
+
+    `key_id` is the API key that asked the question.
+    """
     return dict(
         serial=task.serial,
         queue=task.queue,
@@ -42,7 +48,10 @@ def question_values(
 def resumption(
     tx: Transaction, runtime: Runtime, task: TaskRow, document: str, where: str = "input"
 ) -> Resumption:
-    """Plan the resume of a parked task. Raise `InvalidRequest` if the input fails the park's schema."""
+    """Plan to resume a parked task with `document` as its input.
+
+    Raise `InvalidRequest` if the input does not match the schema that was given when the task was parked.
+    """
     if task.due is not None and task.due <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)
@@ -68,6 +77,9 @@ def write_resumption(tx: Transaction, caller: Caller, resumed: Resumption, worke
 def write_answer(
     tx: Transaction, caller: Caller, question_id: str, answer: str | None, worker: str | None
 ) -> None:
-    """Store the answer to a question. Pass None if the answer is stored as the park's input."""
+    """Store the answer to a question.
+
+    Pass None for `answer` if the answer is already stored as the input that resumes the parked task.
+    """
     values = dict(answer=answer, answered_by=worker, answer_key=caller.key_id, now=tx.now)
     tx.write("answer_question", question_id=question_id, **values)

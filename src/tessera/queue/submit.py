@@ -27,7 +27,7 @@ from tessera.storage.port import Overdue, OverdueStep, Transaction
 
 
 class PlannedSubmit(Struct, frozen=True):
-    """A planned submit: the caller's API key, the task before and after, and the result to store."""
+    """A planned submit: the caller's API key, the task's old and new rows, and the result to store."""
 
     key_id: str | None
     before: TaskRow
@@ -41,9 +41,9 @@ _KEY_CONFLICT = "the idempotency key was used for another task: choose a differe
 
 
 class SubmitGroup:
-    """The tasks and results that a group of submits refers to.
+    """The tasks and stored results that the submits in one transaction refer to.
 
-    The results of earlier submits in the group count as already stored.
+    Each submit sees the results of earlier submits in the transaction as if they were already stored.
     """
 
     def __init__(self, tx: Transaction, requests: Sequence[tuple[Caller, Submit]]) -> None:
@@ -111,7 +111,10 @@ def submit_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Sub
 def _decide(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Submit, group: SubmitGroup
 ) -> Receipt:
-    """Validate one submit and return its receipt. Record it in `group` unless it is a replay."""
+    """Validate one submit and return its receipt.
+
+    Add the submit to `group`, unless it repeats an earlier request.
+    """
     key = request.idempotency_key
     if key is None:
         raise InvalidRequest(
@@ -180,7 +183,10 @@ def _write(tx: Transaction, ended: list[PlannedSubmit]) -> None:
 
 
 def _replayed(task: TaskRow, first: ResultRow) -> Receipt:
-    """Return the original receipt. Raise `IdempotencyConflict` if the key was used for another task."""
+    """Return the original receipt for a repeated submit.
+
+    Raise `IdempotencyConflict` if the idempotency key was used for another task.
+    """
     if first.serial != task.serial:
         raise IdempotencyConflict(_KEY_CONFLICT)
     return _receipt(task, first, replayed=True)

@@ -9,7 +9,10 @@ from tessera.queue.models import TaskBatch, TaskSpec
 
 
 def of_tasks(request: Model, traceparent: str | None) -> Model:
-    """Set `traceparent` on the tasks of an enqueue request that have none. Other requests are unchanged."""
+    """Return an enqueue request with `traceparent` set on every task that lacks one.
+
+    Requests of other types are returned unchanged.
+    """
     if traceparent is None:
         return request
     match request:

@@ -1,4 +1,6 @@
-"""Look up tasks, and write each state change together with its lease, counts and event.
+"""Look up tasks and write their state changes.
+
+Each change also updates the lease, the task counts and the event log.
 
 Why: docs/decisions/leases-and-claims.md#leases-have-a-separate-table
 """
@@ -44,14 +46,14 @@ def get_task(
 
 
 def readable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
-    """Return a task's row, after checking that the caller's API key covers its queue."""
+    """Return a task's row, after checking that the caller's API key can access the task's queue."""
     task = get_task(tx, caller, task_id)
     grants.require_queue_access(caller, queue_of(tx, task).name)
     return task
 
 
 def writable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
-    """Return a task's row, after checking that the caller's API key covers its queue and its kind."""
+    """Return a task's row, after checking that the caller's API key can access the task's queue and kind."""
     task = get_task(tx, caller, task_id)
     grants.require_task_access(caller, queue_of(tx, task).name, task.kind)
     return task
@@ -63,7 +65,7 @@ def is_visible(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
 
 
 def tasks_by_id(tx: Transaction, task_ids: Sequence[str]) -> dict[str, TaskRow]:
-    """Return the rows of the given tasks by id, omitting ids that do not exist."""
+    """Return the rows of the given tasks, keyed by task id. Tasks that do not exist are omitted."""
     if len(task_ids) == 1:
         task = tx.one("task_named", task_id=task_ids[0])
         return {} if task is None else {task_ids[0]: task}
@@ -71,7 +73,10 @@ def tasks_by_id(tx: Transaction, task_ids: Sequence[str]) -> dict[str, TaskRow]:
 
 
 def numbered(tx: Transaction, serials: Iterable[int]) -> dict[int, TaskRow]:
-    """Return the rows of the given tasks by serial, omitting serials that do not exist."""
+    """Return the rows of the given tasks, keyed by serial (row number).
+
+    Tasks that do not exist are omitted.
+    """
     wanted = sorted(serials)
     if not wanted:
         return {}
@@ -79,7 +84,10 @@ def numbered(tx: Transaction, serials: Iterable[int]) -> dict[int, TaskRow]:
 
 
 def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTask]:
-    """Return the existing tasks by id, without checking permissions. None entries are ignored."""
+    """Look up tasks without checking permissions, and return them keyed by task id.
+
+    Unknown ids and None entries in `task_ids` are ignored.
+    """
     wanted = sorted({task_id for task_id in task_ids if task_id is not None})
     if not wanted:
         return {}
@@ -87,7 +95,10 @@ def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTas
 
 
 def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str, NamedTask]:
-    """Return the successors of requeued tasks, by the original id. New tasks depend on these instead."""
+    """Return the replacement of each dependency that was requeued, keyed by the id of the original task.
+
+    A new task depends on the replacement instead of the original.
+    """
     old = {task.serial: task for task in dependencies}
     later = lineages.successors(tx, old.values())
     rows = named(tx, later.values())
@@ -103,27 +114,32 @@ def get_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 
 
 def accessible_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
-    """Return a queue's row, after checking that the caller's API key covers the queue."""
+    """Return a queue's row, after checking that the caller's API key can access the queue."""
     queue = get_queue(tx, caller, name)
     grants.require_queue_access(caller, name)
     return queue
 
 
 def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
-    """Return the queues visible to the caller by name, including those its API key cannot access."""
+    """Return the queues that are not in a workspace hidden from the caller, sorted by name.
+
+    The list includes queues that the caller's API key cannot access.
+    """
     queues: list[QueueRow] = tx.all("all_queues")
     return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
 
 
 def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
-    """Return the row of the queue that a task or its model job belongs to."""
+    """Return the row of a task's queue. For a model job, return the queue of the job's task."""
     return tx.one("queue_numbered", queue=task.queue)
 
 
 def covered(tx: Transaction, caller: Caller, queue: str | None = None) -> str | None:
-    """Return the numbers of the queues that a listing should search, as a JSON array, or None for all.
+    """Return the queues that a list operation should search, as a JSON array of queue numbers.
 
-    The listing covers `queue` if one is given, and otherwise every queue that the caller can access.
+    None means all queues.
+
+    If `queue` is given, return only that queue. Otherwise return every queue that the caller can access.
     """
     if queue is not None:
         return json_text([accessible_queue(tx, caller, queue).queue])
@@ -135,7 +151,10 @@ def covered(tx: Transaction, caller: Caller, queue: str | None = None) -> str | 
 def move(
     tx: Transaction, before: TaskRow, after: TaskRow, event: str, key_id: str | None, **data: object
 ) -> None:
-    """Write one task's state transition. See `move_all`."""
+    """Write one task's change of state, and update its lease, the task counts, the timers and the event log.
+
+    `move_all` does the same for several tasks.
+    """
     move_all(tx, [before], [after], event, [key_id], **data)
 
 
@@ -147,10 +166,11 @@ def move_all(
     key_ids: Sequence[str | None],
     **data: object,
 ) -> None:
-    """Write a state transition for several tasks, together with their leases, counts, timers and events.
+    """Write the same change of state for several tasks.
 
-    All tasks must have the same old state and the same new state. Each event identifies the lease that began
-    or ended and the API key that acted.
+    Also update the leases, task counts, timers and event log. All tasks must have the same old state and the
+    same new state. Each event identifies the lease that began or ended, and the API key that caused the
+    change.
     """
     old_state, new_state = before[0].state, after[0].state
     assert event in states.TASK[old_state, new_state], event
@@ -181,7 +201,10 @@ def move_all(
 
 
 def renew(tx: Transaction, before: TaskRow, after: TaskRow, key_id: str | None) -> None:
-    """Replace a live lease, and update the task, timer and event log. The counts do not change."""
+    """Replace a live lease with its renewal, and update the task, timer and event log.
+
+    The task counts do not change.
+    """
     assert after.expires_at is not None
     tx.save("save_task", after)
     tx.save("renew_lease", after)
@@ -190,7 +213,7 @@ def renew(tx: Transaction, before: TaskRow, after: TaskRow, key_id: str | None) 
 
 
 def save(tx: Transaction, after: TaskRow) -> None:
-    """Write a task's row. Raise `LostRace` if it has changed since it was read."""
+    """Write a task's row. Raise `LostRace` if another transaction has changed the row since it was read."""
     tx.save("save_task", after)
     if (due := next_due(after)) is not None:
         tx.alarm(after.queue, due)
@@ -199,7 +222,8 @@ def save(tx: Transaction, after: TaskRow) -> None:
 def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
     """Write the edited settings of a task that is not leased.
 
-    The task keeps its state, and the counts follow it to its new queue. Its new lane must already exist.
+    The task keeps its state. If the task moves to another queue, the task counts of both queues are updated.
+    The task's new lane (combination of queue, kind and effect class) must already exist.
     """
     tx.save("edit_task", after)
     if before.state == READY:
@@ -215,14 +239,14 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
 
 
 def next_due(task: TaskRow | NewTask) -> int | None:
-    """Return when an unleased task is next due to start, time out, or be cancelled automatically."""
+    """Return the next time at which an unleased task will start, time out or be cancelled automatically."""
     if task.state in ENDED or task.cancel_at is None:
         return task.due
     return task.cancel_at if task.due is None else min(task.due, task.cancel_at)
 
 
 def missing_lanes(tx: Transaction, wanted: set[tuple[int, str, int]]) -> list[tuple[int, str, int]]:
-    """Return the given (queue, kind, effect) combinations that have no lane yet."""
+    """Return the (queue, kind, effect) combinations in `wanted` that have no row in the `lanes` table yet."""
     return [
         (queue, kind, effect)
         for queue, kind, effect in sorted(wanted)
@@ -231,7 +255,7 @@ def missing_lanes(tx: Transaction, wanted: set[tuple[int, str, int]]) -> list[tu
 
 
 def add_lanes(tx: Transaction, missing: list[tuple[int, str, int]]) -> None:
-    """Create a lane for each (queue, kind, effect) combination."""
+    """Insert a row into the `lanes` table for each (queue, kind, effect) combination."""
     for queue, kind, effect in missing:
         tx.write("add_lane", queue=queue, kind=kind, effect=effect)
 
@@ -239,10 +263,10 @@ def add_lanes(tx: Transaction, missing: list[tuple[int, str, int]]) -> None:
 def add_all(
     tx: Transaction, new: Sequence[NewTask], event: str, key_id: str | None, data: Mapping[str, str]
 ) -> None:
-    """Insert new tasks with their briefs, counts and events.
+    """Insert new tasks and their briefs, update the task counts, and record an event for each task.
 
-    `data` maps task ids to JSON event data. The tasks' lanes must exist, and each dependency must exist or
-    come earlier in `new`.
+    `data` is the JSON event data, keyed by task id. Each task's lane (combination of queue, kind and effect
+    class) must already exist. Each dependency must already exist or come earlier in `new`.
     """
     if not new:
         return
@@ -316,7 +340,10 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
 
 
 def shows_brief(caller: Caller, task: TaskRow) -> bool:
-    """Return True if the caller may see a task's brief. A workspace key must hold the task's lease."""
+    """Return True if the caller may see a task's brief.
+
+    An API key that belongs to a workspace may see the brief only while it holds the task's lease.
+    """
     return caller.workspace_id is None or (task.state == LEASED and task.key_id == caller.key_id)
 
 
@@ -331,5 +358,5 @@ def _ids(tx: Transaction, name: str, task: TaskRow) -> list[str]:
 
 
 def id_of(tx: Transaction, serial: int | None) -> str | None:
-    """Return the id of the task with this serial, or None if `serial` is None."""
+    """Return the public id of the task with this serial (row number), or None if `serial` is None."""
     return None if serial is None else tx.one("id_of", serial=serial).value

@@ -50,7 +50,10 @@ def of_brief(brief: str) -> str:
 
 
 def of_beginning(brief: str) -> str:
-    """Derive a title from a prefix of a brief, which may be cut off anywhere."""
+    """Derive a title from the beginning of a brief.
+
+    The text may be cut off anywhere, so it need not be valid JSON.
+    """
     for pattern in _patterns() if '":"' in brief else ():
         if (found := pattern.search(brief)) and (value := _plain(found[1])):
             return _short(value, whole=bool(found[2]))

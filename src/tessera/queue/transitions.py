@@ -1,6 +1,6 @@
 """Task state transitions, as pure functions from the old row to the new row.
 
-`tasks.py` writes the new row, provided that the stored `revision` is still the one that was read.
+`tasks.py` writes the new row, but only if the stored `revision` has not changed since the old row was read.
 """
 
 from __future__ import annotations
@@ -48,7 +48,10 @@ class NewTask(Struct, frozen=True):
 
     @property
     def state(self) -> int:
-        """`WAITING` if a dependency or inherited child is unfinished, otherwise `READY`."""
+        """The initial state: `WAITING` if a dependency or a child is unfinished, otherwise `READY`.
+
+        A new task has children only if it replaces a requeued parent.
+        """
         return WAITING if self.pending_deps or self.pending_children else READY
 
     @property
@@ -90,7 +93,10 @@ def leased(
 
 
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
-    """Extend a lease after a heartbeat, without changing the task. A workspace lease is never shortened."""
+    """Extend a lease after a heartbeat. Only the expiry time changes.
+
+    For a workspace task, the expiry time never moves earlier.
+    """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
     expires_at = lease_deadlines.extended(queue, now, task.hard_expires_at)
@@ -100,7 +106,10 @@ def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
 
 def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
-    """Replace a lease with one that has the next fencing token and a full duration, in the same attempt."""
+    """Replace a lease with a new lease that has the next fencing token and a full duration.
+
+    The renewal does not count as a new attempt.
+    """
     expires_at, hard_expires_at = lease_deadlines.deadlines(queue, now, task.cancel_at)
     return replace(
         task,
@@ -113,7 +122,10 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
 
 def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_seconds: int) -> TaskRow:
-    """Lease a ready task to the agent that won it in the ordered log, for `lease_seconds`."""
+    """Lease a ready task for `lease_seconds` to the agent that won a lite claim.
+
+    A lite claim is decided by the order of the agents' messages in a log.
+    """
     until = now + lease_seconds * SECOND_US
     return replace(
         task,
@@ -133,9 +145,10 @@ def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_second
 
 
 def voided(task: TaskRow, now: int) -> TaskRow:
-    """Increment the fencing token of a ready task whose lite claim contest ended without a lease.
+    """Increment a ready task's fencing token after a round of competing lite claims ended without a lease.
 
-    This stops late messages from that contest from winning the next one.
+    A lite claim is decided by messages in an ordered log, and each message names a fencing token. With the
+    new token, late messages from the old round cannot win the next round.
     """
     return replace(task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1)
 
@@ -186,7 +199,10 @@ def split(task: TaskRow, now: int, children: int) -> TaskRow:
 
 
 def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskRow:
-    """Decrease a waiting task's pending counts. It becomes ready at zero, unless it is parked."""
+    """Subtract finished children and dependencies from the numbers that a task is waiting for.
+
+    When both numbers reach zero, the task becomes ready, unless it is parked.
+    """
     children, dependencies = task.pending_children - children, task.pending_deps - dependencies
     updated = replace(task, pending_children=children, pending_deps=dependencies)
     if task.wait_reason == INPUT:
@@ -195,7 +211,11 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskR
 
 
 def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
-    """Increase a waiting task's pending counts, for successors of requeued children and dependencies."""
+    """Add to the numbers of children and dependencies that a task is waiting for.
+
+    This is needed when a child or dependency is requeued, because the task must then wait for the
+    replacement.
+    """
     more = replace(
         task,
         revision=task.revision + 1,
@@ -218,7 +238,7 @@ def edited(
 ) -> TaskRow:
     """Change the queue, priority or timing of a task that is not leased.
 
-    `updated_at` changes only if the queue or start time does. A parked task keeps its timeout.
+    `updated_at` changes only if the queue or the start time changes. A parked task keeps its timeout.
     """
     moves = (queue, not_before) != (task.queue, task.not_before)
     due = task.due

@@ -1,7 +1,7 @@
-"""Deduplicate tasks by unique key: while one task holds a key, no other task is created with it.
+"""Deduplicate tasks by unique key: while one task holds a key, no other task is created with that key.
 
-The key's row identifies its holder and is replaced by compare-and-swap. If two processes both find a key
-free, one creates the task and the other gets that task.
+Each key has a row that identifies the task holding the key. The row is replaced by compare-and-swap. If two
+processes both see that a key is free, only one creates a task, and the other process receives that same task.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ CLAIMED: Final = "claimed"  # the `unique_until` value that frees a key once its
 
 
 def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str], KeyHolder]:
-    """Return the latest task created with each spec's unique key, by queue number and key."""
+    """Return the latest task that was created with each spec's unique key.
+
+    The result is keyed by (queue number, unique key).
+    """
     wanted: dict[str, set[str]] = {}
     for spec in specs:
         if spec.unique_key is not None:
@@ -35,7 +38,10 @@ def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str],
 
 
 def holders_of(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int, str], KeyHolder]:
-    """Return the latest task created with each of the `wanted` keys, by queue number and key."""
+    """Return the latest task that was created with each unique key in `wanted`.
+
+    `wanted` is keyed by queue number. The result is keyed by (queue number, unique key).
+    """
     return {
         (queue, row.unique_key): row
         for queue, keys in wanted.items()
@@ -46,8 +52,8 @@ def holders_of(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[in
 def holds_key(holder: KeyHolder, now: int) -> bool:
     """Return True if a task still holds its unique key.
 
-    Depending on `unique_until`, it does so until it is claimed, or until it ends. After a success,
-    `unique_seconds` extends that.
+    `unique_until` decides whether the task holds the key until the task is claimed or until it ends. A task
+    that succeeds keeps the key for another `unique_seconds`.
     """
     if holder.after_end is None:
         return holder.attempts == 0 and holder.state not in ENDED
@@ -57,14 +63,17 @@ def holds_key(holder: KeyHolder, now: int) -> bool:
 
 
 def after_end(spec: TaskSpec) -> int | None:
-    """Return the microseconds that a task keeps its key after success, or None if a claim frees the key."""
+    """Return how many microseconds a task keeps its unique key after succeeding.
+
+    Return None if the key is freed as soon as the task is claimed.
+    """
     if spec.unique_until == CLAIMED:
         return None
     return int(spec.unique_seconds * SECOND_US)
 
 
 class Inheritance:
-    """The transfer of unique keys from requeued tasks to their successors."""
+    """Transfers unique keys from requeued tasks to the tasks that replace them."""
 
     def __init__(self, tx: Transaction) -> None:
         self._tx = tx
@@ -73,7 +82,11 @@ class Inheritance:
         self._taken: dict[tuple[int, str], str] = {}  # keys taken by successors in this transaction
 
     def load(self, queues: Mapping[int, int]) -> None:
-        """Load tasks' unique keys and their holders. `queues` maps each serial to its successor's queue."""
+        """Load the unique keys of requeued tasks, and find the task that currently holds each key.
+
+        `queues` is keyed by task serial (row number). Each value is the queue in which the replacement task
+        will be created.
+        """
         wanted: dict[int, set[str]] = {}
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
             self._keys[key.serial] = key
@@ -81,10 +94,10 @@ class Inheritance:
         self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Give a successor the unique key of its lineage, if there is one.
+        """Give the replacement task `new` the unique key of the tasks that it replaces, if they had one.
 
-        `lineage` lists serials that were passed to `load`. Raise `InvalidState` if another task holds the
-        key.
+        `lineage` lists the serials (row numbers) of the replaced tasks. Pass them to `load` first. Raise
+        `InvalidState` if another task holds the key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:
@@ -113,16 +126,18 @@ class Move(Struct, frozen=True):
     unique_before: int
 
     def write(self, tx: Transaction) -> None:
-        """Free the key in the old queue, and hold it in the new one."""
+        """Free the unique key in the old queue, and assign it to the task in the new queue."""
         tx.save("free_unique_key", self.old)
         tx.save("hold_unique_key", self)
 
 
 def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
-    """Plan the key moves for tasks that change queue. `moving` holds their rows after the change.
+    """Plan to move the unique keys of tasks that change queue.
 
-    Also return the ids of the tasks that cannot move, each mapped to the task that holds its key in the new
-    queue.
+    `moving` contains the tasks' rows after the change.
+
+    A task cannot move if another task holds the same key in the new queue. Also return these conflicts, as a
+    mapping from the id of the blocked task to the id of the key's holder.
     """
     by_serial = {task.serial: task for task in moving}
     keys: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(by_serial))) if moving else []

@@ -1,6 +1,7 @@
-"""The `claim` and `claim_batch` operations: run a queue's due schedules, then lease its tasks.
+"""The `claim` and `claim_batch` operations: run a queue's due schedules, then lease the queue's tasks.
 
-Because every claim checks schedules, they work without a running service. `queue/claim.py` does the leasing.
+Every claim checks the schedules, so schedules work even without a running service. `queue/claim.py` does the
+leasing.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def claim(tx: Transaction, runtime: Runtime, caller: Caller, request: Claim) -> 
 def claim_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: ClaimBatch) -> Leases | Empty:
     """Lease up to `limit` tasks in one request.
 
-    Repeating a request with the same idempotency key returns those of its leases that are still live.
+    Repeating a request with the same idempotency key returns the original leases that are still live.
     """
     return only(lease_tasks(tx, runtime, [(caller, request)], _HOOKS))
 
@@ -53,7 +54,10 @@ def _require_current(tx: Transaction, runtime: Runtime, queue: int) -> None:
 
 
 def _next_due(tx: Transaction, runtime: Runtime, queue: int) -> int | None:
-    """Return the time of the queue's next slot, converted to the store's clock."""
+    """Return the next time at which one of the queue's schedules is due.
+
+    The time is converted from the wall clock to the store's clock.
+    """
     clock: SlotClock = tx.one("slot_clock", queue=queue)
     return None if clock.next_at is None else tx.now + clock.next_at - runtime.now_us()
 

@@ -1,7 +1,10 @@
-"""Create the tasks for due schedule slots. Both the reaper and claims trigger this.
+"""Create the tasks of schedules that are due.
 
-A task's id contains its slot time. Each slot therefore gets at most one task, even if several processes run
-the schedule or the wall clock is set back.
+Both claims and the reaper (the background expiry job) run this code.
+
+A *slot* is one time at which a schedule is due. Each task's id contains the time of its slot, and task ids
+are unique. Each slot therefore gets at most one task, even if several processes run the schedule or the wall
+clock is set back.
 
 Why: docs/decisions/schedules.md
 """
@@ -37,7 +40,7 @@ _PAGE_CHARS_MAX: Final = 128 << 10  # total size of a page's task templates, exc
 
 
 def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    """Create the tasks for one page of a queue's due schedules. Return the number of new tasks."""
+    """Create the tasks for a limited batch of a queue's due schedules. Return the number of new tasks."""
     now = wall_clock(runtime)
     due: list[ScheduleRow] = tx.all(
         "schedules_due",
@@ -79,7 +82,7 @@ def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
 
 
 def times_of(row: ScheduleRow) -> Times:
-    """Return a schedule's timing."""
+    """Return a schedule's cron expression, time zone and interval."""
     return Times(row.cron, row.timezone, row.every_seconds)
 
 
@@ -95,7 +98,10 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
 
 
 def validated_spec(task: str) -> TaskSpec:
-    """Build the spec of a new template, and check its brief and uniqueness options as `enqueue` would."""
+    """Build a task spec from a schedule's new template.
+
+    Check the brief and uniqueness options as `enqueue` would.
+    """
     spec = spec_of(task)
     briefs.accepted(spec.brief, "task.brief")
     unique_tasks.validate_uniqueness(spec)
@@ -103,14 +109,14 @@ def validated_spec(task: str) -> TaskSpec:
 
 
 class Slots(Struct, frozen=True):
-    """A schedule and the ids of the tasks that it is about to create, in order."""
+    """A schedule, and the ids of the tasks that the schedule is about to create, oldest first."""
 
     row: ScheduleRow
     task_ids: list[str]
 
 
 class Outcome(Struct, frozen=True):
-    """The planned result of one schedule's due slots."""
+    """The planned changes for one due schedule: the updated row, and the tasks to skip or cancel."""
 
     row: ScheduleRow  # as it will be saved
     skipped: Sequence[str]  # ids of tasks that are not created
@@ -118,7 +124,7 @@ class Outcome(Struct, frozen=True):
 
 
 class Plan(Struct, frozen=True):
-    """The tasks that a page of schedules will create and cancel."""
+    """The tasks that a batch of due schedules will create and cancel."""
 
     new: NewTasks
     outcomes: list[Outcome]
@@ -146,10 +152,13 @@ class Plan(Struct, frozen=True):
 
 
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
-    """Plan the slots of several schedules at once, with the same result as planning them in sequence.
+    """Plan the tasks of several schedules in one step.
 
-    If one schedule is rejected, or cancels a task that another refers to, only the first part of the page is
-    planned. The other schedules stay due.
+    The result is the same as planning one schedule at a time.
+
+    Sometimes that is impossible: a schedule's task is rejected, or one schedule cancels a task that another
+    schedule refers to. In that case only the first part of `page` is planned, and the remaining schedules
+    stay due.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
     while True:
@@ -192,7 +201,10 @@ def _plan_together(
 
 
 def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
-    """Return the specs for a schedule's slots, given its unfinished previous task."""
+    """Return the specs of the tasks that a due schedule should create, according to its `overlap` setting.
+
+    `before` is the schedule's previous task if that task is unfinished, and otherwise None.
+    """
     row, wanted = slots.row, slots.task_ids
     if row.overlap in ("skip", "cancel"):  # one task at a time, so keep only the last slot
         wanted = [] if row.overlap == "skip" and before is not None else wanted[-1:]
@@ -205,7 +217,10 @@ def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
 
 
 def _interfere(planned: Plan, unfinished: list[TaskRow | None]) -> bool:
-    """Return True if one schedule cancels another's unfinished task, which unique keys make possible."""
+    """Return True if the plan for one schedule cancels the unfinished task of another schedule.
+
+    This can happen because schedules that use the same unique key can share a task.
+    """
     if planned.cancelled is None:
         return False
     affected = [task for task in unfinished if task is not None and task.serial in planned.cancelled.family]
@@ -213,7 +228,10 @@ def _interfere(planned: Plan, unfinished: list[TaskRow | None]) -> bool:
 
 
 def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
-    """Return each schedule's unfinished previous task by name, unless the schedule allows overlap."""
+    """Return the previous task of each schedule if that task is unfinished, keyed by schedule name.
+
+    Schedules that allow overlapping tasks are omitted.
+    """
     previous = [(row.name, row.last_task_id) for row in rows if row.last_task_id and row.overlap != "allow"]
     if not previous:
         return {}
@@ -230,7 +248,11 @@ def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
 
 
 def _due_slots(row: ScheduleRow, times: Times, now: int) -> list[int]:
-    """Return the slots that get a task now. A slot counts as missed once it is over a minute late."""
+    """Return the scheduled times for which a task should be created now.
+
+    A time that is more than a minute in the past counts as missed. The schedule's `missed` setting decides
+    which missed times still get a task.
+    """
     if row.settled_at <= now + LATE_US:
         slots = latest_slots(times, row.settled_at, now, MISSED_SLOTS_MAX)
     else:  # the clock was set back, so slots repeat; those that already have a task keep it

@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class ScheduleRow(Row, frozen=True):
-    """A schedule. Its times are wall-clock times, not times of the store's monotonic clock."""
+    """A stored schedule. The time fields use the wall clock, not the store's monotonic clock."""
 
     name: str
     revision: int
@@ -24,7 +24,11 @@ class ScheduleRow(Row, frozen=True):
 
 
 class SlotClock(Row, frozen=True):
-    """The next slot among a set of schedules, and the last time that one of them was processed."""
+    """Two times that summarize a set of schedules.
+
+    `next_at` is the next time at which any of the schedules is due. `settled_at` is the last time at which
+    any of them was processed.
+    """
 
     next_at: int | None
     settled_at: int | None

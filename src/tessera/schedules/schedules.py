@@ -31,8 +31,8 @@ from tessera.storage.port import Transaction
 def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineSchedule) -> Schedule:
     """Create a schedule that enqueues a task repeatedly, or update an existing schedule.
 
-    If the schedule was paused or its timing changes, it starts at the next slot. Otherwise, slots that are
-    already due still run. Existing tasks are not affected.
+    If the schedule was paused or its timing changes, it continues from the next scheduled time. Otherwise,
+    runs that are already due still take place. Existing tasks are not affected.
     """
     grants.require_admin(caller)
     before: ScheduleRow | None = tx.one("schedule_named", name=request.name)
@@ -58,7 +58,7 @@ def schedules(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNa
 
 
 def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: ScheduleRef) -> Enqueued:
-    """Enqueue a schedule's task now, in addition to its regular slots, even if it is paused.
+    """Enqueue a schedule's task now, in addition to the regular runs. This also works for a paused schedule.
 
     If `overlap` is `skip` and the previous task is unfinished, no task is created and the response identifies
     the previous task.
@@ -104,7 +104,10 @@ def _check_access(tx: Transaction, caller: Caller, row: ScheduleRow) -> None:
 
 
 def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> ScheduleRow:
-    """Apply a request to an existing schedule, or to the defaults if there is none."""
+    """Return a schedule's row with the request's settings applied.
+
+    If `before` is None, start from the defaults.
+    """
     if before is None:
         if request.task == NULL:
             needs = "a task (queue, kind, brief), and cron or every_seconds"

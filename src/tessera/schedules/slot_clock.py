@@ -11,17 +11,20 @@ LATE_US = SLOT_LATE_SECONDS * SECOND_US
 
 
 def wall_clock(runtime: Runtime) -> int:
-    """Return the wall-clock time truncated to seconds, so that a rerun operation repeats the same query."""
+    """Return the wall-clock time in microseconds, rounded down to a whole second.
+
+    Rounding lets an operation that is rerun within that second send exactly the same query again.
+    """
     return runtime.now_us() // SECOND_US * SECOND_US
 
 
 def is_due(clock: SlotClock, now: int) -> bool:
-    """Return True if a slot is due, or if the wall clock was set back so that slots repeat."""
+    """Return True if a schedule is due, or if the wall clock was set back so that scheduled times repeat."""
     if clock.next_at is not None and clock.next_at <= now:
         return True
     return clock.settled_at is not None and clock.settled_at > now + LATE_US
 
 
 def next_of_all(tx: Transaction, runtime: Runtime) -> SlotClock:
-    """Return the `SlotClock` of all queues combined."""
+    """Return when the next schedule is due and when a schedule was last processed, across all queues."""
     return tx.one("slot_clock_of_all")

@@ -1,7 +1,7 @@
-"""Compute a schedule's slots. All times are microseconds since the Unix epoch.
+"""Compute a schedule's slots: the times at which it is due. All times are microseconds since the Unix epoch.
 
-CronSim follows Debian's cron, including at daylight saving changes: a slot in a skipped hour runs right after
-the change, and a slot in a repeated hour runs only the first time.
+The CronSim library follows Debian's cron, including at daylight saving changes. A slot in a skipped hour runs
+right after the change. A slot in a repeated hour runs only the first time.
 """
 
 from __future__ import annotations
@@ -52,12 +52,15 @@ def checked(times: Times) -> Times:
 
 
 def next_slot(times: Times, after: int) -> int | None:
-    """Return the first slot after a time, or None if there is none within 50 years."""
+    """Return the first scheduled time later than `after`, or None if there is none within 50 years."""
     return next(_slots(times, after), None)
 
 
 def latest_slots(times: Times, after: int, until: int, most: int) -> list[int]:
-    """Return the last `most` slots in the interval (`after`, `until`], in order."""
+    """Return the scheduled times later than `after` and no later than `until`, oldest first.
+
+    If there are more than `most`, return only the latest `most` times.
+    """
     found = list(islice(takewhile(lambda slot: slot <= until, _slots(times, after)), most + 1))
     if len(found) <= most:
         return found
@@ -85,7 +88,7 @@ def _format_duration(seconds: int) -> str:
 
 
 def _slots(times: Times, after: int) -> Iterator[int]:
-    """Yield all slots after a time, in order."""
+    """Yield all scheduled times later than `after`, in order."""
     if times.every_seconds is not None:
         every = times.every_seconds * SECOND_US
         slot = after - after % every
@@ -101,9 +104,10 @@ def _slots(times: Times, after: int) -> Iterator[int]:
 
 
 def _start_of_last(times: Times, until: int, most: int) -> int:
-    """Return a time before the last `most` slots, from which to iterate forwards.
+    """Return a time from which a forward search finds the last `most` scheduled times up to `until`.
 
-    CronSim treats daylight saving changes differently in reverse, so the result is only a lower bound.
+    The returned time is earlier than necessary. The margin is needed because CronSim treats daylight saving
+    changes differently when it iterates backwards.
     """
     if times.every_seconds is not None:
         return until - (most + 1) * times.every_seconds * SECOND_US
