@@ -48,7 +48,7 @@ class AppriseTransport:
             self._services.append((service, apprise.Apprise(service, asset=asset)))
 
     async def is_reachable(self) -> bool:
-        """Return True, because there is no cheap way to probe these services."""
+        """Return True, because there is no cheap way to probe the services that Apprise sends to."""
         return True
 
     async def send(self, messages: list[Message], now_seconds: int) -> None:
@@ -80,7 +80,7 @@ class AppriseTransport:
 
 
 def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
-    """Format a message for one service and return the body of each post."""
+    """Format a message for one service, and return a list with the body of each post to send."""
     name, sent_as = str(service.service_name), service.resolve_format("text")
     if name in chat_text.HAVE_MENTIONS or sent_as == "markdown":
         sections = [Section(chat_text.without_mentions(section.text), section.link) for section in sections]

@@ -22,7 +22,10 @@ class _Closing(Struct, frozen=True):
 
 
 def closing_times(tx: Transaction, alert_ids: Iterable[str]) -> dict[str, int | None]:
-    """Return when each alert was closed, or None if it is open. Writers call this first to take the lock."""
+    """Return each alert's closing time, keyed by alert id. The time is None for an open alert.
+
+    A transaction that changes alerts calls this function first, to take the lock.
+    """
     return {row.alert_id: row.closed_at for row in _read(tx, "alert_states", alert_ids)}
 
 
@@ -32,9 +35,10 @@ def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRo
 
 
 def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
-    """Close alerts, given their outcomes by id and their rows from `deliveries`.
+    """Close the alerts in `outcomes`, which maps each alert id to the reason for closing the alert.
 
-    A channel that definitely never received an alert gets no closing message either.
+    `messages` holds the rows that `deliveries` returned for these alerts. If a channel is known never to have
+    received an alert, the channel gets no closing message either.
     """
     if outcomes:
         tx.save_all("close_alert", [_Closing(*item, tx.now) for item in outcomes.items()])

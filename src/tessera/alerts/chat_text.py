@@ -1,8 +1,8 @@
-"""Keep users' text literal in chat services.
+"""Stop chat services from interpreting users' text as Markdown or as mentions.
 
 Apprise escapes text only for services that it lists as HTML or Markdown, and it never disables mentions.
-Several services that it lists as plain text render Markdown anyway, so `rm *.a *.b` would lose its asterisks
-and `@channel` would notify everyone. Their messages are sent in code blocks.
+Several services are listed as plain text but render Markdown anyway. There, `rm *.a *.b` would lose its
+asterisks and `@channel` would notify everyone. Messages to these services are therefore sent in code blocks.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def without_mentions(text: str) -> str:
 def code_block_posts(sections: Iterable[Section], chars_max: int) -> list[str]:
     """Format sections as code blocks, in posts of at most `chars_max` characters.
 
-    Every post closes its own blocks. Links stay outside the blocks, where they are clickable.
+    A code block never spans two posts. Links stay outside the blocks, so that they remain clickable.
     """
     posts: list[str] = []
     for block in _blocks(sections, chars_max - 2 * len(f"{_FENCE}\n")):

@@ -1,4 +1,4 @@
-"""The details stored with each type of alert, and the subjects that identify alerts."""
+"""The details stored with each type of alert, and the strings (subjects) that identify alerts."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Question(Struct, frozen=True, tag="question"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The queues that are matched against the rules."""
+        """The names of the affected queues, which determine the alert rules that apply."""
         return (self.queue,)
 
     @property
@@ -55,7 +55,7 @@ class Dead(Struct, frozen=True, tag="dead"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The queues that are matched against the rules."""
+        """The names of the affected queues, which determine the alert rules that apply."""
         return tuple(self.in_queues)
 
     @property
@@ -79,7 +79,7 @@ class Stalled(Struct, frozen=True, tag="stalled"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The queues that are matched against the rules."""
+        """The names of the affected queues, which determine the alert rules that apply."""
         return (self.queue,)
 
     @property
@@ -120,7 +120,12 @@ def question_details(row: UnalertedQuestion) -> Question:
 
 
 def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied]) -> Dead:
-    """Add tasks that died of one cause to an alert's details, or create the details."""
+    """Return an alert's details with the dead tasks in `rows` added.
+
+    All the tasks failed with the same `cause`.
+
+    If `details` is None, new details are created.
+    """
     if details is None:
         details = Dead(cause, without_secrets(error_summary(rows[0].error)), {}, [], rows[0].at)
     return replace(
@@ -131,15 +136,18 @@ def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied]) -> Dead:
 
 
 def question_subject(row: UnalertedQuestion) -> str:
-    """Return the subject of an alert about a question. The SQL statements build the same string."""
+    """Return the string that identifies the alert for a question.
+
+    The SQL statements build the same string.
+    """
     return f"question {row.question_id}"
 
 
 def dead_subject(cause: str) -> str:
-    """Return the subject of an alert about dead tasks with one cause."""
+    """Return the string that identifies the alert for the dead tasks that share one error cause."""
     return f"dead {cause}"
 
 
 def stalled_subject(queue: str) -> str:
-    """Return the subject of an alert about a stalled queue."""
+    """Return the string that identifies the alert for a stalled queue."""
     return f"stalled {queue}"

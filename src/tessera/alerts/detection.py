@@ -67,7 +67,7 @@ class AlertChange(Struct, frozen=True):
 
 
 class DetectorState(Struct, frozen=True):
-    """The state that the sending node carries from one poll to the next."""
+    """The state that the node that sends alerts keeps between polls of the store."""
 
     place: int | None = None  # the last event read, or None before the first poll
     last_activity: Mapping[str, int] = {}  # time of the latest activity in each queue
@@ -94,7 +94,7 @@ def detect(
     """Find the alerts to open, update and close, and the messages that are due.
 
     Stalled queues are only checked if `check_stalled` is true. The first poll of a store reports questions
-    that are still open, but not tasks that died earlier.
+    that are still open. It does not report tasks that died before that poll.
     """
     saved_place = tx.one("alerts_place")
     before = known.place
@@ -150,7 +150,10 @@ def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
 
 
 def _closed_questions(tx: Transaction) -> dict[str, str]:
-    """Return the outcomes of alerts whose questions are no longer open, by alert id."""
+    """Find the alerts whose questions are no longer open.
+
+    Return the reason to close each, keyed by alert id.
+    """
     rows: list[ClosedQuestion] = tx.all("questions_over")
     return {row.alert_id: _outcome(row) for row in rows}
 
@@ -186,9 +189,10 @@ def _new_deaths(
 
 
 def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[AlertChange]) -> dict[str, str]:
-    """Return the outcomes of alerts whose tasks have all been requeued or dismissed.
+    """Find the alerts whose dead tasks have all been requeued or dismissed.
 
-    Alerts that are only partly resolved are updated in `changes`.
+    Returns the reason to close each of these alerts, keyed by alert id. If only some of an alert's tasks were
+    requeued or dismissed, an update to the alert is recorded in `changes` instead.
     """
     by_id = {alert.alert_id: alert for alert in alerts if alert.about == DEAD}
     rows: list[HandledAlertTask] = tx.all("handled_alert_tasks") if by_id else []
@@ -216,7 +220,10 @@ def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[Aler
 
 
 def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
-    """Return each queue's latest activity, searching as far back as the longest `stalled` rule requires."""
+    """Return the time of each queue's latest activity, keyed by queue name.
+
+    The search of the event log goes back by the longest delay that any `stalled` rule specifies.
+    """
     lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
     if not lookback_us:
         return {}
@@ -225,7 +232,7 @@ def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int
 
 
 def _latest_activity(events: list[QueueActivity]) -> dict[str, int]:
-    """Return the time of the latest activity in each queue, such as a claim or a resume."""
+    """Return the time of each queue's latest activity (such as a claim or a resume), keyed by queue name."""
     last_activity = (event for event in events if event.type in stalled.ACTIVITY)
     return {event.queue: event.at for event in sorted(last_activity, key=lambda event: event.at)}
 
@@ -239,7 +246,10 @@ def _check_stalled(
     changes: list[AlertChange],
     closed: dict[str, str],
 ) -> None:
-    """Add newly stalled queues to `changes`, and the outcomes of recovered queues to `closed`."""
+    """Add an alert to `changes` for each newly stalled queue.
+
+    For each queue that is no longer stalled, add the reason for closing the queue's alert to `closed`.
+    """
     queues = {queue.name: queue for queue in tx.all("all_queues")}
     open_alerts = {alert.subject: alert for alert in alerts if alert.about == STALLED}
     health: list[HealthRow] = tx.all("health", now=tx.now)

@@ -15,10 +15,10 @@ Messages = Mapping[tuple[str, str], AlertMessageRow]  # delivery state by (alert
 def due_by_channel(
     rules: Rules, alerts: Iterable[AlertRow], messages: Messages, now: int
 ) -> dict[str, list[AlertRow]]:
-    """Return the alerts that are due to be sent to each channel.
+    """Return the alerts that are due to be sent, keyed by channel name.
 
-    Alerts with the oldest last delivery come first, so that neither reminders nor a message that the channel
-    always rejects can starve the others.
+    Each list starts with the alerts that have gone longest without a delivery. This order keeps an alert from
+    waiting forever behind reminders, or behind a message that the channel always rejects.
     """
     due: dict[str, list[AlertRow]] = {name: [] for name in rules.channels}
     rule_for = cache(rules.rule_for)

@@ -33,7 +33,7 @@ class Message(Struct, frozen=True):
 
 
 class Section(Struct, frozen=True):
-    """One alert's part of a combined message."""
+    """The part of a combined message that describes one alert."""
 
     text: str
     link: str | None = None
@@ -44,8 +44,8 @@ def message_about(
 ) -> Message:
     """Render the next message for an alert.
 
-    `sent_before` counts the earlier messages that may have arrived. `was_delivered` is true if at least one
-    definitely did.
+    `sent_before` counts the alert's earlier messages that may have arrived. `was_delivered` is true if at
+    least one earlier message is known to have arrived.
     """
     details = details_of(alert)
     is_closing = alert.closed_at is not None

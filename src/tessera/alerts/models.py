@@ -55,7 +55,7 @@ class Alerts(Answer, frozen=True):
     """A page of open alerts, oldest first.
 
     `is_watched` is true if a service is detecting and sending alerts. `next` is the cursor of the next page,
-    or null on the last.
+    or null on the last page.
     """
 
     alerts: list[Alert]

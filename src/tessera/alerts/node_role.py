@@ -1,7 +1,7 @@
-"""Leader election for sending alerts.
+"""Leader election that decides which node (service process) sends alerts.
 
-One node holds the sender role under a lease. If its process exits, a node on the same machine takes over
-immediately. Nodes on other machines take over when the lease expires.
+One node holds the sender role under a lease. If that node's process exits, another node on the same machine
+takes over immediately. Nodes on other machines take over when the lease expires.
 """
 
 from __future__ import annotations
@@ -49,13 +49,13 @@ def _started(pid: int) -> str:
 
 
 def role_is_free(tx: Transaction, runtime: Runtime, holder: str) -> bool:
-    """Return True if `holder` has the sender role or may take it."""
+    """Return True if the node `holder` has the role of sending alerts, or may take that role."""
     role: NodeRole | None = tx.one("node_role", role=ROLE)
     return role is None or role.holder == holder or role.expires_at <= tx.now or has_ended(role.holder)
 
 
 def take_role(tx: Transaction, runtime: Runtime, holder: str) -> bool:
-    """Take or renew the sender role. Return False if another node holds it."""
+    """Take or renew the role of sending alerts. Return False if another node holds the role."""
     if not role_is_free(tx, runtime, holder):
         return False
     expires_at = tx.now + ALERT_ROLE_SECONDS * SECOND_US
@@ -64,12 +64,12 @@ def take_role(tx: Transaction, runtime: Runtime, holder: str) -> bool:
 
 
 def leave_role(tx: Transaction, runtime: Runtime, holder: str) -> None:
-    """Give up the sender role, so that another node can take it."""
+    """Give up the role of sending alerts, so that another node can take over."""
     if holds_role(tx, holder):
         tx.write("leave_node_role", role=ROLE, holder=holder)
 
 
 def holds_role(tx: Transaction, holder: str) -> bool:
-    """Return True if `holder` has the sender role."""
+    """Return True if the node `holder` is the node that sends alerts."""
     role: NodeRole | None = tx.one("node_role", role=ROLE)
     return role is not None and role.holder == holder

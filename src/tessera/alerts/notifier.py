@@ -74,13 +74,16 @@ class ChannelState:
         self.found: PollResult | None = None  # the poll that produced the backlog
 
     def free_slots(self, now_us: int) -> int:
-        """Return how many more deliveries may start now. After a failure, only one runs at a time."""
+        """Return how many more deliveries may start now.
+
+        After a failure, only one delivery runs at a time.
+        """
         if self.is_gone or now_us < self.next_us:
             return 0
         return (1 if self.failures else self.transport.concurrency) - len(self.in_flight)
 
     def failed(self, error: NotDelivered, now_us: int) -> None:
-        """Back off after a failed delivery. Concurrent failures count as one."""
+        """Back off after a failed delivery. Concurrent deliveries that fail count as a single failure."""
         if error.is_gone and not self.is_gone:
             self.is_gone = True
             log.error("channel %s is disabled until the service restarts: %s", self.name, error)
@@ -114,7 +117,10 @@ class Notifier:
         )
 
     async def run(self, engine: AsyncEngine, listening: Listening) -> None:
-        """Poll and send alerts until cancelled. `listening` provides the wake-up event."""
+        """Poll and send alerts until cancelled.
+
+        `listening` provides an event that triggers the next poll early.
+        """
         with listening() as changed:
             try:
                 while True:
@@ -163,7 +169,10 @@ class Notifier:
             self._send_backlog(engine, channel, changed)
 
     async def _has_role(self, engine: AsyncEngine, now_us: int) -> bool:
-        """Take or renew the sender role when necessary, and return True if this node holds it."""
+        """Return True if this node is the one that sends alerts.
+
+        First take or renew that role if necessary.
+        """
         if self._is_sender and now_us < self._renew_us:
             return True
         was_sender = self._is_sender
@@ -179,8 +188,8 @@ class Notifier:
     def _send_backlog(self, engine: AsyncEngine, channel: ChannelState, changed: asyncio.Event) -> None:
         """Start as many deliveries as the channel allows.
 
-        Each delivery starts the next when it ends, because a poll reads every open alert and is too expensive
-        to repeat for each delivery.
+        When a delivery ends, the next delivery starts without another poll. A poll reads every open alert, so
+        it is too expensive to repeat for each delivery.
         """
 
         def on_done(task: asyncio.Task[None]) -> None:
@@ -202,7 +211,10 @@ class Notifier:
     async def _send(
         self, engine: AsyncEngine, channel: ChannelState, due: list[AlertRow], found: PollResult
     ) -> None:
-        """Send messages to a channel, recording the attempt before and its result after."""
+        """Send messages to a channel.
+
+        Record the attempt in the store before sending, and the result afterwards.
+        """
         try:
             if channel.failures and not await channel.transport.is_reachable():
                 channel.failed(NotDelivered("could not connect", is_local=True), self._runtime.elapsed_us())
@@ -245,7 +257,7 @@ class Notifier:
             log.error("delivery to channel %s is delayed: %s", channel.name, type(error).__name__)
 
     async def _shut_down(self, engine: AsyncEngine) -> None:
-        """Cancel deliveries, close the transports and give up the sender role."""
+        """Cancel deliveries, close the transports and give up the role of sending alerts."""
         self._clear_backlogs()
         sending: list[asyncio.Task[Any]] = [task for channel in self._channels for task in channel.in_flight]
         for task in sending:

@@ -33,7 +33,7 @@ class AlertRow(Row, frozen=True):
 
 
 class AlertState(Row, frozen=True):
-    """An alert's closing time, which is None while it is open."""
+    """An alert's closing time, which is None while the alert is open."""
 
     alert_id: str
     closed_at: int | None
@@ -42,9 +42,9 @@ class AlertState(Row, frozen=True):
 class AlertMessageRow(Row, frozen=True):
     """An alert's delivery state for one channel.
 
-    `sends` and `ends` count the attempts to send the alert and its closing message. `sent_at` is the last
-    attempt that may have arrived, `told_at` the last confirmed delivery. `is_over` is 1 when nothing is left
-    to send.
+    `sends` counts the attempts to send the alert, and `ends` counts the attempts to send the closing message.
+    `sent_at` is the time of the last attempt that may have arrived. `told_at` is the time of the last
+    confirmed delivery. `is_over` is 1 when nothing is left to send.
     """
 
     alert_id: str
@@ -57,7 +57,7 @@ class AlertMessageRow(Row, frozen=True):
 
 
 class UnalertedQuestion(Row, frozen=True):
-    """An open question that has no alert yet. `park` is set if its task is waiting for the answer."""
+    """An open question that has no alert yet. `park` is not None if the task is waiting for the answer."""
 
     question_id: str
     serial: int
@@ -72,7 +72,10 @@ class UnalertedQuestion(Row, frozen=True):
 
 
 class ClosedQuestion(Row, frozen=True):
-    """An open alert whose question no longer needs an answer, with the state of its task."""
+    """An open alert about a question that no longer needs an answer.
+
+    `state` is the state of the asking task.
+    """
 
     alert_id: str
     answered_at: int | None
@@ -91,7 +94,10 @@ class TaskDied(Row, frozen=True):
 
 
 class HandledAlertTask(Row, frozen=True):
-    """A dead task of an open alert that was dismissed (it has a `cancel_reason`) or has been requeued."""
+    """A dead task that an open alert lists, and that has since been dismissed or requeued.
+
+    `cancel_reason` is set if the task was dismissed.
+    """
 
     alert_id: str
     serial: int

@@ -116,7 +116,10 @@ class _Rule(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class _File(Struct, frozen=True, forbid_unknown_fields=True):
-    """The top-level schema of the file. Channels and rules are validated separately, to locate errors."""
+    """The top-level schema of the rules file.
+
+    Each channel and each rule is validated separately, so that an error can say which one is invalid.
+    """
 
     rules: list[dict[str, Any]] = []
     channels: dict[str, dict[str, Any]] = {}
@@ -286,7 +289,10 @@ def _converted(fields: dict[str, Any], model: type[Schema], path: KeyPath) -> Sc
 
 
 def _steps(path: str) -> Iterator[str | int]:
-    """Split a decoder path such as `rules[0].when` into keys and indexes, stopping at an unknown index."""
+    """Split a path from a validation error, such as `rules[0].when`, into keys and indexes.
+
+    Stops at the first index that is not a number.
+    """
     for part in path.replace("[", ".[").split("."):
         if part.startswith("["):
             if not part[1:-1].isdigit():
@@ -297,10 +303,11 @@ def _steps(path: str) -> Iterator[str | int]:
 
 
 def _line_of(text: str, path: KeyPath) -> int:
-    """Return the number of the line on which the value at `path` starts.
+    """Return the number of the line on which the TOML value at `path` starts.
 
-    The value starts after the longest prefix of the text that is valid TOML and does not contain the path.
-    This works for every TOML syntax for the path.
+    Parses more and more lines of the text, until the parsed result contains `path`. The value starts after
+    the last line at which the text was valid TOML without `path`. This method works however the file spells
+    the path.
     """
     lines = with_line_feeds(text).removesuffix("\n").split("\n")
     if not path:  # something is missing, so point at the end

@@ -16,10 +16,10 @@ from tessera.storage.port import Transaction
 
 
 class Delivery(Struct, frozen=True):
-    """A message in flight to a channel.
+    """A message that is being sent to a channel.
 
-    `sent_before` counts the earlier messages that may have arrived. `was_delivered` is true if at least one
-    definitely did.
+    `sent_before` counts the alert's earlier messages that may have arrived. `was_delivered` is true if at
+    least one earlier message is known to have arrived.
     """
 
     alert: AlertRow
@@ -33,10 +33,10 @@ class Delivery(Struct, frozen=True):
 
 
 def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult) -> bool:
-    """Save the result of a poll.
+    """Save the alerts that a poll opened, updated or closed.
 
-    Return False without changing anything if another node has taken over or one of the alerts was closed
-    since the poll. The caller should then poll again.
+    Return False without changing anything if another node has taken over sending, or if one of the alerts was
+    closed since the poll. The caller should then poll again.
     """
     if not holds_role(tx, holder):
         return False
@@ -70,8 +70,8 @@ def begin_delivery(
 ) -> list[Delivery]:
     """Record an attempt to send alerts to a channel, and return the deliveries that may proceed.
 
-    Nothing may proceed if another node has taken over. An alert is skipped if it was closed, or if its
-    delivery state has changed from `seen`.
+    Returns an empty list if another node has taken over sending. An alert is skipped if it was closed since
+    the poll, or if its delivery state no longer matches the state in `seen`.
     """
     if not holds_role(tx, holder):
         return []
@@ -100,9 +100,9 @@ def begin_delivery(
 def finish_delivery(
     tx: Transaction, runtime: Runtime, channel: str, sent: list[Delivery], delivered: bool, was_reached: bool
 ) -> None:
-    """Record that the messages were delivered or definitely were not.
+    """Record the result of sending messages, when it is known for certain whether they were delivered.
 
-    An attempt that never reached the receiver is not counted.
+    An attempt that never reached the receiver is subtracted from the count of attempts.
     """
     closed_at, stored = _current(tx, channel, [delivery.alert.alert_id for delivery in sent])
     rows = []
@@ -124,6 +124,6 @@ def finish_delivery(
 def _current(
     tx: Transaction, channel: str, alert_ids: list[str]
 ) -> tuple[dict[str, int | None], dict[str, AlertMessageRow]]:
-    """Return the alerts' closing times and their delivery state for one channel, both by id."""
+    """Return the alerts' closing times and their delivery states for `channel`, both keyed by alert id."""
     closed_at = bulk.closing_times(tx, alert_ids)
     return closed_at, {row.alert_id: row for row in bulk.deliveries(tx, alert_ids) if row.channel == channel}

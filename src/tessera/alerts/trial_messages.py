@@ -16,7 +16,7 @@ from tessera.core.runtime import Runtime, real_runtime
 
 
 class Trial(Struct, frozen=True):
-    """The result of one test message. `says` is the error if it was not delivered."""
+    """The result of sending one test message. If the message was not delivered, `says` holds the error."""
 
     channel: str
     to: str

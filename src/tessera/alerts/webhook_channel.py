@@ -44,7 +44,7 @@ class NotDelivered(Exception):
 
 
 class WebhookTransport:
-    """A transport that posts each message to a webhook in its own request."""
+    """A transport that posts messages to a webhook, one HTTP request per message."""
 
     concurrency = 8
 
@@ -115,7 +115,10 @@ class WebhookTransport:
             raise NotDelivered(f"the receiver returned {status}", retry_after_seconds=delay)
 
     async def _status(self, body: bytes, headers: dict[str, str]) -> tuple[int, str]:
-        """Post a message and return the status and `Retry-After` header. The body is not read."""
+        """Post a message, and return the response's status and `Retry-After` header.
+
+        The response body is not read.
+        """
         if self._client is None:
             self._client = httpx.AsyncClient(
                 transport=httpx.AsyncHTTPTransport(

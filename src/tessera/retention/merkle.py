@@ -1,7 +1,7 @@
 """An append-only Merkle tree, as specified in RFC 9162, section 2.1.
 
-The tree is represented by its peaks: the roots of its complete subtrees, from largest to smallest. Appending
-a leaf therefore does not need the earlier leaves. This module does no I/O.
+The tree is represented by its peaks, which are the root hashes of its complete subtrees, from largest to
+smallest. Appending a leaf needs only the peaks, not the earlier leaves. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def node_hash(left: bytes, right: bytes) -> bytes:
 
 
 class Tree:
-    """An append-only Merkle tree, represented by its size and its peaks."""
+    """An append-only Merkle tree, stored as its size and the roots of its complete subtrees (peaks)."""
 
     __slots__ = ("peaks", "size")
 
@@ -53,7 +53,7 @@ class Tree:
 
 
 def root_of(peaks: Sequence[bytes]) -> bytes:
-    """Return the root hash of a tree with the given peaks."""
+    """Return a tree's root hash, given the root hashes of its complete subtrees (`peaks`), largest first."""
     if not peaks:
         return hashlib.sha256(b"").digest()
     *others, digest = peaks
@@ -63,14 +63,20 @@ def root_of(peaks: Sequence[bytes]) -> bytes:
 
 
 def peaks_of(size: int) -> list[tuple[int, int]]:
-    """Return the height and index of each peak of a tree with `size` leaves, largest first."""
+    """Split a tree with `size` leaves into complete subtrees.
+
+    Return each one's height and index, largest first.
+    """
     return [
         (height, (size >> height) - 1) for height in reversed(range(size.bit_length())) if size >> height & 1
     ]
 
 
 def proof(leaf: int, size: int, node: Node) -> list[bytes]:
-    """Return a leaf's inclusion proof in the first `size` leaves: the sibling hashes from the bottom up."""
+    """Return the proof that `leaf` is included in the tree formed by the first `size` leaves.
+
+    The proof lists the sibling hashes on the path from the leaf up to the root.
+    """
     peaks = peaks_of(size)
     own_peak = next(place for place, (height, number) in enumerate(peaks) if leaf >> height == number)
     path = [node(height, leaf >> height ^ 1) for height in range(peaks[own_peak][0])]

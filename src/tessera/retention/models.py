@@ -17,8 +17,9 @@ Days = Annotated[float, Meta(ge=RETENTION_DAYS_MIN, le=RETENTION_DAYS_MAX)]
 class SetRetention(Model, frozen=True):
     """A request to set a retention period.
 
-    `what` is the type of data, and `name` is its queue, feed, record store or bucket. The name `*` sets the
-    default for all names without their own period. If `days` is null, the data is kept forever.
+    `what` is the type of data. `name` is the queue, feed, record store or bucket that holds the data. The
+    name `*` sets the default for all names without their own period. If `days` is null, the data is kept
+    forever.
     """
 
     what: What
@@ -50,7 +51,7 @@ class Term(Answer, frozen=True):
 class Retention(Answer, frozen=True):
     """All retention periods, and the state of the Merkle tree that holds the receipts of removed tasks.
 
-    `receipts` is the number of leaves. `signed_root` and `public_key`, which verifies it, are null until a
+    `receipts` is the number of leaves in the tree. `public_key` verifies `signed_root`. Both are null until a
     task has been removed.
     """
 
@@ -63,8 +64,8 @@ class Retention(Answer, frozen=True):
 class Expired(Answer, frozen=True):
     """A preview of what a retention period would remove now.
 
-    `number` is an upper bound, because data that unfinished tasks need is kept until they finish. `oldest_at`
-    is the time of the oldest item.
+    `number` is an upper bound, because expired data is kept while an unfinished task needs it. `oldest_at` is
+    the time of the oldest item.
     """
 
     what: What
@@ -104,7 +105,10 @@ class KeptReceipt(Answer, frozen=True):
 
 
 class RemovedTaskView(Answer, frozen=True):
-    """The remaining data of a removed task, with the signed root and public key that prove its receipts."""
+    """The data that remains of a removed task.
+
+    `signed_root` and `public_key` are for verifying its receipts.
+    """
 
     task_id: str
     queue: str

@@ -17,7 +17,7 @@ from tessera.storage.port import Transaction
 
 
 class NeededTasks:
-    """The check for which of a sweep's expired tasks and outputs are still needed by other tasks."""
+    """Decides which expired tasks and outputs must be kept because other tasks still need them."""
 
     def __init__(self, tx: Transaction, sweep: Sweep) -> None:
         self._tx, self._sweep = tx, sweep
@@ -31,7 +31,10 @@ class NeededTasks:
         }
 
     def outputs(self, tasks: Sequence[EndedTask]) -> set[int]:
-        """Return the serials of the tasks whose outcome may still be passed to a parent or dependent."""
+        """Return the serials (row ids) of the tasks whose outputs must be kept.
+
+        An output must be kept while the task's outcome may still be passed to a parent or dependent task.
+        """
         lineages = self.lineages
         lineages.load(task.serial for task in tasks)
         serials = sorted({serial for task in tasks for serial in lineages.serials(task.serial)})
@@ -42,7 +45,7 @@ class NeededTasks:
         return {task.serial for task in tasks if lineages.origin(task.serial) in needed}
 
     def tasks(self, tasks: Sequence[EndedTask]) -> set[int]:
-        """Return the serials of the tasks that cannot be removed yet."""
+        """Return the serials (row ids) of the tasks that cannot be removed yet."""
         if not tasks:
             return set()
         needed = self.outputs(tasks)
@@ -59,7 +62,10 @@ class NeededTasks:
         return needed
 
     def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
-        """Return True if removing a task would make one of its predecessors appear unresolved again."""
+        """Return True if removing this task would hide that an earlier task was requeued.
+
+        This task is then the latest successor of the earlier task, and the earlier task is not in `removed`.
+        """
         members = self.lineages.members(serial)
         last = max((member.serial for member in members if member.state != CANCELLED), default=None)
         return serial == last and any(
@@ -67,7 +73,7 @@ class NeededTasks:
         )
 
     def _may_run(self, waiter: WaiterRow) -> bool:
-        """Return True if a parent or dependent is unfinished or may still be requeued."""
+        """Return True if a parent or dependent task is unfinished or may still be requeued."""
         if waiter.state not in ENDED or waiter.updated_at > self._sweep.cutoff(self._tx.now):
             return True
         is_unresolved = waiter.state == DEAD and not waiter.is_dismissed

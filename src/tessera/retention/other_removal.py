@@ -17,9 +17,9 @@ KEPT_EVENT: Final = EVENT_NUMBER["store_restored"]  # `verify` needs it to expla
 
 
 def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove the expired events of the sweep's queue from one page of the event log.
+    """Scan one page of the event log, and remove the expired events that belong to the queue of `sweep`.
 
-    The latest event is always kept, because the next sequence number is derived from it.
+    The log's latest event is always kept, because the next sequence number is derived from that event.
     """
     cutoff = sweep.cutoff(tx.now)
     page: list[OldEvent] = tx.all("old_events", after=int(sweep.place or 0), limit=REMOVED_ROWS_PAGE)
@@ -67,7 +67,7 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_records(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove expired old versions from one page of a record store."""
+    """Scan one page of a record store, and remove the old record versions that have expired."""
     page: list[VersionRange] = tx.all(
         "replaced_records",
         store=sweep.name,
@@ -86,10 +86,10 @@ def remove_records(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove expired old versions from one page of a bucket.
+    """Scan one page of a bucket, and remove old object versions that have expired.
 
-    Their blobs are removed too, unless another version uses them or they were also stored as standalone
-    blobs.
+    A removed version's blob is removed too, unless another version uses the blob or the blob was also stored
+    on its own.
     """
     page: list[VersionRange] = tx.all(
         "replaced_objects",
@@ -118,7 +118,10 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
-    """Select the entries of a page that have versions to remove, up to the limit for one transaction."""
+    """Select the records or objects in `page` that have old versions to remove.
+
+    Stops when the selection reaches the number of versions that one transaction may remove.
+    """
     selected, number = [], 0
     for entry in page:
         if entry.latest is not None and entry.latest > entry.oldest and number < REMOVED_ROWS_PAGE:
@@ -130,9 +133,10 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
 def _save_progress(
     tx: Transaction, sweep: Sweep, page: list[VersionRange], selected: list[VersionRange]
 ) -> int:
-    """Save the sweep's position and return the number of versions removed.
+    """Save the position of the retention scan, and return the number of versions removed.
 
-    The sweep resumes at the last entry processed, which may have more versions, or else after the page.
+    The scan resumes at the last record or object in `selected`, because that one may have more expired
+    versions. If `selected` is empty, the scan resumes after the page.
     """
     number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
     if selected:

@@ -26,7 +26,8 @@ from tessera.storage.port import Transaction
 def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: SetRetention) -> Term:
     """Set the retention period for one type of data, or keep that data forever.
 
-    Older data is then removed in the background. Use `expired` to preview how much.
+    Data older than the period is then removed in the background. Use `expired` to preview how much would be
+    removed.
     """
     grants.require_admin(caller)
     _check_target(tx, caller, request.what, request.name)
@@ -69,7 +70,7 @@ def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothin
 
 
 def expired(tx: Transaction, runtime: Runtime, caller: Caller, request: AskExpired) -> Expired:
-    """Return how much a retention period would remove now, without setting it or removing anything."""
+    """Preview how much data a retention period would remove now. Nothing is set or removed."""
     grants.require_admin(caller)
     _check_target(tx, caller, request.what, request.name)
     keep_seconds = round(request.days * DAY_SECONDS)
@@ -102,7 +103,7 @@ def expired(tx: Transaction, runtime: Runtime, caller: Caller, request: AskExpir
 
 
 def _count(tx: Transaction, sweep: Sweep) -> ExpiredCount:
-    """Count the expired items of one sweep."""
+    """Count the expired items in the queue, record store or bucket that `sweep` scans."""
     until = sweep.cutoff(tx.now)
     if sweep.what == "tasks":
         return tx.one("count_ended_tasks", queue=sweep.number, until=until)
@@ -119,7 +120,7 @@ def _count(tx: Transaction, sweep: Sweep) -> ExpiredCount:
 
 
 def _removed_by_period(rows: list[SweepRow], periods: RetentionPeriods) -> dict[tuple[str, str], int]:
-    """Return the number of items removed so far under each retention period."""
+    """Return the number of items removed so far under each retention period, keyed by (data type, name)."""
     totals: dict[tuple[str, str], int] = {}
     for row in rows:
         term = row.what, row.name if periods.has(row.what, row.name) else ALL
@@ -128,7 +129,10 @@ def _removed_by_period(rows: list[SweepRow], periods: RetentionPeriods) -> dict[
 
 
 def _check_target(tx: Transaction, caller: Caller, what: str, name: str) -> None:
-    """Reject unknown names, so that a typo cannot silently keep data that should be removed."""
+    """Raise an error if `name` is not an existing queue, feed, record store or bucket.
+
+    Otherwise a mistyped name would be accepted, and the data that should be removed would silently be kept.
+    """
     if name == ALL:
         return
     if what in sweeps.QUEUE_DATA_TYPES:

@@ -19,7 +19,7 @@ from tessera.storage.port import Transaction
 
 
 def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: RemovedRef) -> RemovedTaskView:
-    """Return a removed task's receipts, each with an inclusion proof for the signed root.
+    """Return a removed task's receipts, each with a proof that the store's signed Merkle tree includes it.
 
     Anyone can check the proofs offline with the script that `tessera retention verifier` prints.
     """

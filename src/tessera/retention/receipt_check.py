@@ -18,10 +18,10 @@ _ROOT: Final = "signed root"
 def problems(
     tx: Transaction, roots: Sequence[str], on_progress: Callable[[int], None]
 ) -> Iterator[tuple[str, str]]:
-    """Yield inconsistencies in the tree, and the saved roots that it does not match.
+    """Yield the inconsistencies in the Merkle tree of receipts, including any mismatch with `roots`.
 
-    Raises `InvalidRequest` if a root was not signed by this store. `on_progress` receives the number of
-    leaves checked so far.
+    `roots` are signed roots that were saved earlier. Raises `InvalidRequest` if one of them was not signed by
+    this store. `on_progress` receives the number of leaves checked so far.
     """
     log: ReceiptLog | None = tx.one("receipt_log")
     if log is None:

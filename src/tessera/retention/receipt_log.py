@@ -47,7 +47,10 @@ class KeptKey(Struct, frozen=True):
 
 
 class ReceiptWriter:
-    """A buffer for the leaves that one transaction appends to the tree. Call `add` for each, then `write`."""
+    """A buffer for the leaves that one transaction appends to the Merkle tree of receipts.
+
+    Call `add` for each leaf, then call `write`.
+    """
 
     def __init__(self, tx: Transaction) -> None:
         self._log: ReceiptLog | None = tx.one("receipt_log")
@@ -68,7 +71,10 @@ class ReceiptWriter:
         sha256: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
-        """Add a leaf for a result, or for the final state of a task that ended without one."""
+        """Add a leaf for a task's result.
+
+        If the task ended without a result, the leaf records its final state.
+        """
         key_hash = removed_tasks.key_hash(task_id, fencing_token, idempotency_key)
         self.add_kept(task_id, lane, fencing_token, state, at, sha256, key_hash, self._day)
 
@@ -83,7 +89,10 @@ class ReceiptWriter:
         key_hash: str | None,
         removed_on: int,
     ) -> None:
-        """Add a receipt in its stored form: with the hash of its idempotency key and its day of removal."""
+        """Add a leaf for a receipt whose idempotency key is already hashed.
+
+        `removed_on` is the day of removal.
+        """
         leaf = self._tree.size
         if key_hash is not None:
             self._keys.append(KeptKey(key_hash, leaf))
@@ -100,9 +109,12 @@ class ReceiptWriter:
         return {"receipts": self._tree.size, "root": self._tree.root().hex()}
 
     def write(self, tx: Transaction) -> None:
-        """Write the new leaves. The transaction conflicts if the tree has changed since it was read.
+        """Write the new leaves.
 
-        This method also reads, so it must be the first write of its transaction.
+        The transaction fails with a conflict if the tree has changed since it was read.
+
+        Call this method before any other write of the transaction. The method also reads, and a transaction
+        must do all of its reads before its first write.
         """
         if not self._rows:
             return
@@ -119,10 +131,10 @@ class ReceiptWriter:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Drop the idempotency keys that already belong to another removed task.
+        """Drop the buffered idempotency keys that already belong to another removed task.
 
-        An import knows the keys of removed tasks only by hash, so it cannot detect that a live result uses
-        one.
+        An import can create such duplicates. An export holds only the hashes of removed tasks' keys, so the
+        import cannot detect that an existing result uses the same key.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}
@@ -131,21 +143,24 @@ class ReceiptWriter:
 
 
 def entry(task_id: str, fencing_token: int, state: int, at: int, sha256: str | None) -> bytes:
-    """Return the bytes that a leaf hashes: task id, token, state, time and receipt, separated by spaces."""
+    """Return the bytes that are hashed to form a leaf.
+
+    They are the task id, fencing token, state, time and receipt, separated by spaces.
+    """
     return f"{task_id} {fencing_token} {STATES[state]} {rfc3339(at)} {sha256 or _NO_RECEIPT}".encode()
 
 
 def entry_of(row: LeafRow) -> bytes:
-    """Return the bytes that a stored leaf hashes."""
+    """Return the bytes that are hashed to form the leaf stored in `row`."""
     sha256 = None if row.sha256 is None else row.sha256.hex()
     return entry(removed_tasks.unpacked(row.task), row.fencing_token, row.state, row.at, sha256)
 
 
 def origin_of(tx: Transaction) -> str:
-    """Return the tree's name in signed roots.
+    """Return the name that identifies this store's Merkle tree in signed roots.
 
-    The name changes after a restore, because the original store may have signed different leaves since the
-    backup.
+    The name changes after a restore, because the original store may have added and signed other leaves since
+    the backup was made.
     """
     store_id: Text = tx.one("own_id")
     epoch: int = tx.one("epoch").value
@@ -160,7 +175,7 @@ def root_of(tx: Transaction, log: ReceiptLog) -> tuple[str, str]:
 
 
 class NodeReader:
-    """A caching reader of tree nodes, which loads 256 nodes of a level at a time."""
+    """A caching reader of Merkle tree nodes. Each query loads up to 256 nodes from one level of the tree."""
 
     def __init__(self, tx: Transaction, size: int) -> None:
         self._tx = tx

@@ -26,7 +26,7 @@ _REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {
 def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Removed:
     """Remove data that is past its retention period. Data without a retention period is never removed.
 
-    The work is done in small transactions before this one.
+    The data is removed in a series of small transactions.
     """
     grants.require_admin(caller)
     if not tx.overdue_processed:
@@ -40,18 +40,25 @@ def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 
 
 def remove_next(tx: Transaction, runtime: Runtime) -> int:
-    """Remove one page of expired data for the reaper. Return 0, because removals do not count as reaped."""
+    """Remove one page of expired data on behalf of the reaper.
+
+    Returns 0, because the reaper's count of processed items does not include removals.
+    """
     _remove_page(tx, runtime)
     return 0
 
 
 def is_due(tx: Transaction) -> bool:
-    """Return True if a retention sweep is due."""
+    """Return True if a scan for expired data is due."""
     return sweeps.next_sweep(tx) is not None
 
 
 def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
-    """Restart every sweep from the oldest data. Return 1, so that the caller can tell that this has run."""
+    """Restart every scan for expired data, beginning at the oldest data.
+
+    Returns 1, which is added to the operation's count of processed items. A nonzero count tells
+    `remove_expired` that the restart has happened.
+    """
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")
 

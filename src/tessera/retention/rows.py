@@ -15,7 +15,11 @@ class TermRow(Row, frozen=True):
 
 
 class SweepRow(Row, frozen=True):
-    """A sweep's progress: its cursor (`place`), next run (`look_at`), start time and total removed."""
+    """The progress of one scan for expired data.
+
+    `place` is the scan's cursor, `look_at` is the time of its next run, and `begun_at` is when it started.
+    `removed` counts the items removed so far.
+    """
 
     what: str
     name: str
@@ -26,7 +30,10 @@ class SweepRow(Row, frozen=True):
 
 
 class EndedTask(Row, frozen=True):
-    """A finished task. `generation` is its depth below the task whose descendants were queried."""
+    """A finished task.
+
+    In a query for descendants, `generation` is the task's depth below the queried ancestor.
+    """
 
     serial: int
     revision: int
@@ -45,7 +52,11 @@ class EndedTask(Row, frozen=True):
 
 
 class WaiterRow(Row, frozen=True):
-    """The parents or dependents of task `serial` that share a queue and state, with their latest update."""
+    """A group of tasks that are parents or dependents of the task `serial`.
+
+    The tasks in a group share a queue and a state. `updated_at` is the latest update to any task in the
+    group.
+    """
 
     serial: int
     queue: int
@@ -68,7 +79,7 @@ class KeptResult(Row, frozen=True):
 
 
 class TaskRowCounts(Row, frozen=True):
-    """The number of rows in each table that belong to a set of tasks."""
+    """The number of rows that a set of tasks has in each table."""
 
     briefs: int
     results: int
@@ -88,9 +99,10 @@ class TaskRowCounts(Row, frozen=True):
 
 
 class Neighbour(Row, frozen=True):
-    """A surviving task, with the numbers of its children, dependencies and dependents that are being removed.
+    """A task that is kept, but is related to tasks that are being removed.
 
-    `is_orphaned` is 1 if the task that it was requeued from is being removed.
+    `children`, `dependencies` and `dependents` count the relatives that are being removed. `is_orphaned` is 1
+    if this task was created by requeuing a task that is being removed.
     """
 
     serial: int
@@ -114,7 +126,7 @@ class CostRow(Row, frozen=True):
 
 
 class ReceiptLog(Row, frozen=True):
-    """The receipt tree's size, peaks and signing key."""
+    """The Merkle tree of receipts: its size, the roots of its complete subtrees and its signing key."""
 
     size: int
     peaks: bytes
@@ -148,7 +160,10 @@ class OldFeed(Row, frozen=True):
 
 
 class VersionRange(Row, frozen=True):
-    """The oldest version of a record or object, and its latest version created before the cutoff."""
+    """The version numbers that bound what can be removed from one record or object.
+
+    `oldest` is the oldest stored version. `latest` is the newest version created up to the retention cutoff.
+    """
 
     key: str
     oldest: int
@@ -156,7 +171,7 @@ class VersionRange(Row, frozen=True):
 
 
 class ExpiredCount(Row, frozen=True):
-    """The number of items that a retention period would remove, and the time of the oldest."""
+    """The number of items that a retention period would remove, and the time of the oldest item."""
 
     number: int
     oldest_at: int | None

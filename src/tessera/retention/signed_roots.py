@@ -35,13 +35,13 @@ def new_secret() -> bytes:
 
 
 def public_key(secret: bytes, origin: str) -> str:
-    """Return the public key in text form: the origin, key id and key, joined by `+`."""
+    """Return the public key as text: the tree's name (`origin`), the key id and the key, joined by `+`."""
     public = _public(secret)
     return f"{origin}+{_key_id(origin, public).hex()}+{b64encode(_ED25519 + public).decode()}"
 
 
 def signed(root: Root, secret: bytes) -> str:
-    """Return a root as a signed note."""
+    """Sign a root with the private key `secret`, and return the text in the C2SP signed-note format."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     body = f"{root.origin}\n{root.size}\n{b64encode(root.hash).decode()}\n"

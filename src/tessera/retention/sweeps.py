@@ -1,8 +1,8 @@
-"""Schedule retention sweeps and track their progress.
+"""Schedule the scans that remove expired data (sweeps), and track their progress.
 
 A sweep scans the data of one queue, record store or bucket, oldest first, one page per transaction. After the
-last page it sleeps. It periodically restarts from the oldest data, to remove anything that was still needed
-last time.
+last page, the sweep sleeps. Each sweep periodically restarts from the oldest data, to remove anything that
+was still needed during the previous pass.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ START: Final = ""  # the cursor before the oldest item
 
 
 class Sweep(Struct, frozen=True):
-    """A scan over one type of data in one queue, record store or bucket.
+    """A scan that removes one type of expired data from one queue, record store or bucket.
 
-    `number` identifies the queue or bucket. The sweep of events without a queue has an empty name and number
-    0.
+    `number` identifies the queue or bucket. Events that belong to no queue have their own scan, whose `name`
+    is empty and whose `number` is 0.
     """
 
     what: str
@@ -45,14 +45,14 @@ class Sweep(Struct, frozen=True):
 
 
 class RetentionPeriods:
-    """The retention periods, by data type and name."""
+    """The configured retention periods, keyed by data type and name."""
 
     def __init__(self, rows: Sequence[TermRow]) -> None:
         self._periods = {(row.what, row.name): row.keep_seconds * SECOND_US for row in rows}
         self.data_types = {row.what for row in rows}
 
     def has(self, what: str, name: str) -> bool:
-        """Return True if `name` has its own retention period for this type of data."""
+        """Return True if `name` has its own retention period, not the default, for the data type `what`."""
         return (what, name) in self._periods
 
     def period_us(self, what: str, name: str) -> int | None:
@@ -66,7 +66,7 @@ def periods(tx: Transaction) -> RetentionPeriods:
 
 
 def all_sweeps(tx: Transaction, configured: RetentionPeriods) -> Iterator[Sweep]:
-    """Yield a sweep for everything that has a retention period."""
+    """Yield a `Sweep` (a scan for expired data) for everything that has a retention period."""
     for what, name, number in _targets(tx, configured.data_types):
         keep_us = 0 if what == "items" else configured.period_us(what, name)  # each feed has its own period
         if keep_us is not None:
@@ -74,7 +74,10 @@ def all_sweeps(tx: Transaction, configured: RetentionPeriods) -> Iterator[Sweep]
 
 
 def next_sweep(tx: Transaction) -> Sweep | None:
-    """Return the sweep that has been due longest, at its saved position, or None if no sweep is due."""
+    """Return the most overdue scan for expired data, or None if no scan is due.
+
+    The returned scan resumes from its saved position.
+    """
     configured = periods(tx)
     if not configured.data_types:
         return None
@@ -90,7 +93,10 @@ def next_sweep(tx: Transaction) -> Sweep | None:
 
 
 def save_progress(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is_finished: bool) -> None:
-    """Save a sweep's position and schedule its next run, with a delay if it is finished."""
+    """Save the position of a scan for expired data, and schedule the scan's next run.
+
+    The next run is due immediately, or after a delay if `is_finished` is true.
+    """
     sleep_us = REMOVAL_CHECK_SECONDS * SECOND_US if is_finished else 0
     tx.write(
         "put_retention_progress",
@@ -104,7 +110,7 @@ def save_progress(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is
 
 
 def log_removal(tx: Transaction, sweep: Sweep, number: int, **details: object) -> None:
-    """Append a `removed` event with the number of items that a sweep has removed."""
+    """Append a `removed` event, which records that `sweep` has removed `number` items."""
     queue = sweep.number if sweep.what in QUEUE_DATA_TYPES and sweep.number else None
     tx.event("removed", queue, data=json_text({"what": sweep.what, "number": number, **details}))
 

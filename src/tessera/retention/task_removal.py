@@ -90,9 +90,9 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove the outputs of one page of a queue's expired tasks, unless another task may still need them.
+    """Remove the outputs of a queue's expired tasks, one page of tasks per call.
 
-    The tasks and their receipts are kept.
+    An output is kept if another task may still need it. The tasks and their receipts are always kept.
     """
     page, place, is_finished = _page(tx, sweep)
     needed = NeededTasks(tx, sweep).outputs(page)
@@ -116,7 +116,10 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def _page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
-    """Return the expired tasks of the next page, the cursor after it, and whether the sweep is finished."""
+    """Read the next page of tasks.
+
+    Return its expired tasks, the next cursor, and whether the scan is finished.
+    """
     cutoff = sweep.cutoff(tx.now)
     page: list[EndedTask] = tx.all(
         "ended_tasks", queue=sweep.number, after=int(sweep.place or 0), limit=REMOVED_TASKS_PAGE
@@ -127,10 +130,10 @@ def _page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
 
 
 def _family(tx: Transaction, needs: NeededTasks, root: EndedTask) -> list[EndedTask]:
-    """Return a task's descendants, deepest first, followed by the task itself.
+    """Return the descendants of `root`, deepest first, followed by `root` itself.
 
-    The task and its upper descendants are omitted if they do not fit on one page. The list is empty if any
-    descendant must be kept.
+    If the tasks do not all fit on one page, only the deepest descendants are returned. The list is empty if
+    any descendant must be kept.
     """
     cutoffs = sorted(needs.cutoffs.items())
     if tx.one("family_to_keep", serial=root.serial, cutoffs=json_text(cutoffs)).value:
@@ -144,9 +147,11 @@ def _family(tx: Transaction, needs: NeededTasks, root: EndedTask) -> list[EndedT
 def _save_receipts(
     receipts: ReceiptWriter, to_remove: Sequence[EndedTask], results: Sequence[KeptResult]
 ) -> list[str]:
-    """Add the tasks' receipts to the tree, plus a leaf for each final state that no result records.
+    """Add the receipts of the tasks in `to_remove` to the Merkle tree.
 
-    Returns the ids of the tasks that already have leaves, because their outputs were removed earlier.
+    If a task's last result does not record the task's final state, a leaf for that state is added too.
+    Returns the ids of the tasks whose receipts were already in the tree because their outputs were removed
+    earlier.
     """
     by_task: dict[int, list[KeptResult]] = {}
     for result in results:
@@ -178,7 +183,7 @@ def _add_receipt(receipts: ReceiptWriter, task: EndedTask, result: KeptResult) -
 
 
 def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:
-    """Update the surviving relatives of removed tasks."""
+    """Update the remaining tasks that were linked to the removed tasks, such as dependents and successors."""
     if not neighbours:
         return
     tx.save_all("unlink_task", neighbours)

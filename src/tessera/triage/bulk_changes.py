@@ -1,7 +1,8 @@
-"""Bulk changes: requeue, cancel or dismiss many tasks under one change id that can undo them.
+"""Bulk changes: requeue, cancel or dismiss many tasks under one change id, which can be used for an undo.
 
-A change may span any number of transactions. Every event that it writes contains the change id, and the id
-encodes the time of the first transaction. The event log is therefore the only record that an undo needs.
+A change may span any number of transactions. Every event that the change writes contains the change id. The
+id encodes the time of the first transaction, which tells an undo where to start searching the event log. An
+undo therefore needs no record other than the event log.
 
 Why: docs/decisions/leases-and-claims.md#bulk-changes-are-recorded-in-the-event-log
 """
@@ -45,7 +46,7 @@ DISMISSED: Final = "dismissed: it needs nobody"
 
 
 def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: RequeueTasks) -> Requeued:
-    """Create successors for dead or cancelled tasks. The original tasks keep their state.
+    """Retry dead or cancelled tasks by creating a successor for each. The original tasks keep their state.
 
     A task is skipped if it already has a successor or cannot be requeued. `passed_over` gives the reason.
     """
@@ -104,8 +105,8 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Can
 def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: DismissTasks) -> Dismissed:
     """Mark dead tasks as needing no attention.
 
-    They stay dead, but are excluded from `failures` and from searches with `unresolved`. A task that is not
-    dead is skipped. `passed_over` gives the reason.
+    The tasks stay dead, but are excluded from `failures` and from searches that set `unresolved`. A task that
+    is not dead is skipped. `passed_over` gives the reason.
     """
     grants.require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
@@ -121,10 +122,10 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Di
 
 
 def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange) -> Change:
-    """Return the tasks that a bulk change affected, which is what `tessera tasks undo` needs to reverse it.
+    """Return the tasks that a bulk change affected. `tessera tasks undo` uses them to reverse the change.
 
-    Each call searches up to 500,000 events. Cancelled tasks are listed oldest first, so each comes after its
-    dependencies.
+    Each call searches up to 500,000 events. Cancelled tasks are listed oldest first, so each task comes after
+    its dependencies.
     """
     grants.require_admin(caller)
     last = tx.one("last_seq").value or 0
@@ -163,7 +164,10 @@ def new_id(tx: Transaction, runtime: Runtime) -> str:
 def each_allowed(
     tx: Transaction, caller: Caller, task_ids: list[str], check: Callable[[Caller, TaskRow], None]
 ) -> tuple[list[TaskRow], dict[str, str]]:
-    """Return the tasks that pass the permission checks and `check`, and why each other id was skipped."""
+    """Load the tasks that the caller may access and that pass `check`.
+
+    Returns those tasks, and the reason for skipping each of the other tasks, keyed by task id.
+    """
     known = tasks.tasks_by_id(tx, task_ids)
     rows: list[TaskRow] = []
     passed_over: dict[str, str] = {}
@@ -198,9 +202,10 @@ def _may_cancel(caller: Caller, row: TaskRow) -> None:
 
 
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:
-    """Return a reason, by task id, for each task that has started.
+    """Find the tasks that have started, and return a message for each that says so, keyed by task id.
 
-    A requeued parent has children before it runs, so it counts as started once one of them is claimed.
+    A requeued parent task can have children before the parent itself is claimed. Such a parent counts as
+    started as soon as one of its children is claimed.
     """
     started = {row.task_id: "a worker has claimed it" for row in rows if row.attempts}
     for row in rows:

@@ -1,8 +1,9 @@
 """Split a requeue of many tasks into transactions, in an order that keeps their workflow intact.
 
-A successor only waits for successors that already exist. If a parent or dependent were requeued in an
-earlier transaction than its failed prerequisites, a worker could claim it in between and run it without their
-results.
+A requeue replaces each task with a new task, its successor. A successor can only wait for other successors
+that already exist. Failed children and dependencies must therefore be requeued no later than the tasks that
+wait for them. Otherwise a worker could claim the waiting task between two transactions, and run it without
+the results that it needs.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ from tessera.triage.models import Requeued
 
 
 class BulkRequeue:
-    """The `requeue_tasks` requests for any number of tasks, and their combined result.
+    """Splits a requeue of any number of tasks into `requeue_tasks` requests, and combines the responses.
 
-    It does no I/O, so that the library, the async client and the web UI can share it: send each
-    `next_request()` and pass the response to `record`.
+    To use it, send each request that `next_request()` returns, and pass the response to `record`. The class
+    does no I/O, so that the library, the async client and the web UI can share it.
     """
 
     def __init__(
@@ -41,7 +42,7 @@ class BulkRequeue:
         self._requests = self._plan(list(dict.fromkeys(task_ids)), downstream, from_scratch)
 
     def next_request(self) -> dict[str, Any] | None:
-        """Return the fields of the next request, or None after the last."""
+        """Return the fields of the next request, or None if there are no more requests."""
         request = next(self._requests, None)
         if request is None:
             return None
@@ -49,7 +50,7 @@ class BulkRequeue:
         return {name: value for name, value in request.items() if value} | {"change_id": self.change_id}
 
     def record(self, response: Requeued) -> None:
-        """Add the response to the last request."""
+        """Record the response that was received for the latest request."""
         self.change_id = response.change_id
         self._failed |= response.failed_prerequisites or {}
         self._warnings |= response.warnings or {}
@@ -57,7 +58,7 @@ class BulkRequeue:
         self.passed_over |= response.passed_over
 
     def result(self) -> Requeued:
-        """Return all responses as one."""
+        """Return all recorded responses, merged into one response."""
         warnings = {task_id: text for task_id, text in self._warnings.items() if task_id not in self.requeued}
         passed_over = {
             task_id: reason for task_id, reason in self.passed_over.items() if task_id not in self.requeued

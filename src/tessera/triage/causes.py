@@ -1,6 +1,7 @@
 """The one definition of "the same error": two errors are the same if `cause_of` returns the same id.
 
-The id is a hash of the error's key lines (`error_lines`) without their variable parts (`error_signature`).
+The id is computed in three steps. `error_lines` picks the lines that say what went wrong, `error_signature`
+removes their variable parts, and the result is hashed.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ def error_summary(error: str | None) -> str:
 
 
 def cause_of(error: str | None) -> str:
-    """Return the id, twelve hex digits, that all occurrences of the same error share."""
+    """Return an error's cause id: twelve hex digits that all occurrences of the same error share."""
     error = error or ""
     if truncated := _TRUNCATED.match(error):
         return truncated[2]
@@ -52,10 +53,10 @@ def cause_of(error: str | None) -> str:
 
 
 def truncate_error(error: str, *, keep_end: bool = False) -> str:
-    """Shorten an error to what a task can store, without changing its cause.
+    """Shorten an error to the size that a task can store, without changing the error's cause id.
 
-    Keeps the beginning, or with `keep_end` the end. If that part alone would have another cause, it is
-    preceded by the whole error's summary and cause id.
+    Keeps the beginning of the text, or the end if `keep_end` is true. If the kept part alone would have a
+    different cause id, a header is added with the summary and cause id of the whole error.
     """
     data = error.encode(errors="replace")
     if len(data) <= ERROR_BYTES_MAX:
@@ -74,7 +75,11 @@ def truncate_error(error: str, *, keep_end: bool = False) -> str:
 
 
 def error_excerpt(error: str) -> str:
-    """Shorten an error for a list: its beginning, or its summary if the beginning does not contain that."""
+    """Shorten an error for display in a list.
+
+    Returns the beginning of the error. If the beginning omits what went wrong, returns the error's one-line
+    summary instead.
+    """
     beginning = error[:ERROR_SHOWN_CHARS_MAX]
     if beginning == error:
         return error
@@ -87,9 +92,10 @@ def _sha256(text: str) -> bytes:
 
 
 def merged(groups: Iterable[FailureGroup]) -> list[FailureGroup]:
-    """Merge the failure groups of several pages, largest group first.
+    """Merge the failure groups that have the same cause, and return the merged groups, largest first.
 
-    Pass the pages newest first: each cause keeps the error of its first group.
+    A merged group keeps the error text of the first group that had its cause. Pass the newest groups first,
+    so that the newest error is kept.
     """
     by_cause: dict[str, FailureGroup] = {}
     for group in groups:

@@ -29,8 +29,9 @@ TOKENS: Final = (
 def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) -> Costs:
     """Add up the costs of model jobs in the queues that the caller can read.
 
-    Covers at most the newest 50,000 jobs, plus those of tasks that retention has removed. Only daily totals
-    remain of removed tasks, so each day (UTC) that overlaps the period counts in full.
+    Covers at most the newest 50,000 jobs, plus the jobs of tasks that retention has removed. For removed
+    tasks, only daily totals (UTC) are stored. A daily total counts in full if any part of its day is within
+    the requested period.
     """
     since = parse_time(request.since, "since") or 0
     until = INTEGER_MAX if request.until is None else parse_time(request.until, "until") or 0
@@ -63,7 +64,10 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
 
 
 def tokens_in(usage: str) -> int:
-    """Return a job's token count: `total_tokens` if its usage has that, otherwise the sum of `TOKENS`."""
+    """Return the number of tokens in a model job's usage JSON.
+
+    Uses the `total_tokens` field if it is present. Otherwise adds up the fields listed in `TOKENS`.
+    """
     fields = msgspec.json.decode(usage)
     total = fields.get("total_tokens")
     numbers = [total] if isinstance(total, int) else [fields.get(name) for name in TOKENS]
@@ -71,13 +75,16 @@ def tokens_in(usage: str) -> int:
 
 
 def _spent(job: JobCost) -> DailyCost:
-    """Express one job's cost as a daily total, so that it can be added to those of removed tasks."""
+    """Convert one job's cost to a `DailyCost`, the form in which removed tasks' costs are stored."""
     day, unpriced = job.created_at // removed_tasks.DAY_US, int(job.cost_usd is None)
     return DailyCost(day, job.queue, job.worker or "", job.model, 1, unpriced, job.cost_usd or 0)
 
 
 def _by(jobs: Sequence[DailyCost], name: Callable[[DailyCost], str]) -> list[Cost]:
-    """Group the costs by `name`, highest first."""
+    """Add up the costs in groups, using the function `name` as the key.
+
+    The most expensive group comes first.
+    """
     groups: dict[str, list[DailyCost]] = {}
     for job in jobs:
         groups.setdefault(name(job), []).append(job)

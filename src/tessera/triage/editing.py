@@ -30,7 +30,10 @@ FIELDS: Final = ("queue", "priority", "delay_seconds", "cancel_after_seconds", "
 
 
 class Edit(Struct, frozen=True):
-    """A task before and after an edit, with its new brief and title if they change."""
+    """A task's row before and after an edit.
+
+    `brief` and `title` hold the new values if the edit changes them.
+    """
 
     before: TaskRow
     after: TaskRow
@@ -42,9 +45,9 @@ class Edit(Struct, frozen=True):
 def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditTasks) -> Edited:
     """Change the brief, title, priority, queue, delay or deadline of ready and waiting tasks.
 
-    Omitted fields stay unchanged. With `undo`, restore the values from before that change instead. A task is
-    skipped if it is leased or has ended, or, for an undo, if it was edited again since. `passed_over` gives
-    the reason.
+    Omitted fields stay unchanged. To revert an earlier edit instead, pass its change id as `undo`. A task is
+    skipped if it is leased or has ended. An undo also skips tasks that were edited again later. `passed_over`
+    gives the reason.
     """
     grants.require_admin(caller)
     brief = None if bytes(request.brief) == bytes(NULL) else briefs.accepted(request.brief, "brief")
@@ -94,7 +97,10 @@ def _may_edit(caller: Caller, row: TaskRow) -> None:
 def _edit(
     tx: Transaction, request: EditTasks, row: TaskRow, target: QueueRow | None, brief: str | None
 ) -> Edit:
-    """Plan the edit of one task. A title derived from the old brief is rederived from the new brief."""
+    """Plan the edit of one task.
+
+    If its title was generated from the old brief, generate one from the new brief.
+    """
     after = transitions.edited(
         row,
         tx.now,
@@ -118,7 +124,10 @@ def _edit(
 
 
 def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> list[Edit]:
-    """Skip the edits that would cancel a task before its delay ends, and return the others."""
+    """Return the edits that leave the task time to start.
+
+    An edit is skipped, and reported in `passed_over`, if the task would be cancelled before its delay ends.
+    """
     for edit in edits:
         start, end = edit.after.not_before, edit.after.cancel_at
         is_new = (start, end) != (edit.before.not_before, edit.before.cancel_at)
@@ -130,7 +139,11 @@ def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> l
 
 
 def _instant(tx: Transaction, seconds: float | None, before: int | None) -> int | None:
-    """Return the time `seconds` from now, None for 0, or `before` if `seconds` is None."""
+    """Return the time that is `seconds` from now.
+
+    Returns None if `seconds` is 0, which clears the time. Returns the old time, `before`, if `seconds` is
+    None.
+    """
     if seconds is None:
         return before
     return tx.now + int(seconds * SECOND_US) if seconds else None
@@ -139,7 +152,7 @@ def _instant(tx: Transaction, seconds: float | None, before: int | None) -> int 
 def _restored(
     tx: Transaction, change_id: str, rows: Sequence[TaskRow], passed_over: dict[str, str]
 ) -> list[Edit]:
-    """Plan the edits that restore tasks to their values before a change."""
+    """Plan the edits that undo the change `change_id`, by restoring the tasks' earlier values."""
     serials = json_text([row.serial for row in rows])
     previous: Mapping[int, EditRow] = {
         saved.serial: saved for saved in tx.all("edits_of_change", change_id=change_id, serials=serials)
@@ -169,9 +182,9 @@ def _restored(
 def _where_allowed(
     tx: Transaction, caller: Caller, edits: Sequence[Edit], passed_over: dict[str, str]
 ) -> list[Edit]:
-    """Skip the moves that the caller may not make, and return the other edits.
+    """Filter out the edits that move a task to a queue that the caller may not use.
 
-    Tasks cannot move into or out of a workspace's queue.
+    Tasks also cannot move into or out of a workspace's queue. Skipped edits are reported in `passed_over`.
     """
     allowed = []
     for edit in edits:
@@ -188,7 +201,7 @@ def _where_allowed(
 
 
 def _move_statements(tx: Transaction, edit: Edit) -> tuple[str, ...]:
-    """Return the names of the statements that move a task's notes and questions to its new queue."""
+    """Return the names of the SQL statements that move a task's notes and questions to another queue."""
     if edit.after.queue == edit.before.queue:
         return ()
     has = tx.one("has_handover", serial=edit.before.serial)

@@ -1,7 +1,8 @@
 """Find the lines of an error text that say what went wrong.
 
-An error may be one message, a Python traceback, the output of a test run or a whole log. Every pattern here
-is matched once at the start of a line, or is a list of words, so the time is linear in the text's length.
+An error may be one message, a Python traceback, the output of a test run or a whole log. The running time is
+linear in the text's length, because every regular expression here is either matched once per line or is a
+plain list of words.
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ _CONTINUATION_LINES_MAX: Final = 20
 
 
 def key_lines(error: str) -> list[str]:
-    """Return the lines that identify a failure, the most informative first. Empty for a blank text."""
+    """Return the lines that identify a failure, most informative first.
+
+    The list is empty if `error` is blank.
+    """
     lines = [line.rstrip() for line in strip_escapes(error).splitlines() if line.strip()]
     if len(lines) <= 1:
         return [line.lstrip() for line in lines]
@@ -37,9 +41,10 @@ def key_lines(error: str) -> list[str]:
 
 
 def _failed_tests(lines: list[str]) -> list[str]:
-    """Return one line for each test that pytest reports as failed, with its exception.
+    """Return one line for each test that pytest reports as failed, with the test's exception.
 
-    The exception comes from the test's own section, because the summary cuts it to the terminal's width.
+    The exception is taken from the test's own section of the output, because pytest's summary truncates
+    exceptions to the terminal's width.
     """
     results = [
         found
@@ -63,7 +68,10 @@ def _failed_tests(lines: list[str]) -> list[str]:
 
 
 def _exceptions_by_section(lines: list[str]) -> dict[str, deque[str]]:
-    """Return the last exception in each of pytest's `___ name ___` sections. Names repeat across files."""
+    """Return the last exception in each `___ name ___` section of pytest's output, keyed by test name.
+
+    Tests in different files can have the same name, so each name maps to a sequence of exceptions.
+    """
     sections: list[tuple[str, list[str]]] = []
     previous = ""
     for line in lines:
@@ -106,9 +114,12 @@ def _exceptions(lines: list[str]) -> list[str]:
 
 
 def _messages(lines: list[str]) -> list[str]:
-    """Return the first and last error message of a log, and its first line if that mentions an error.
+    """Return the first and last error messages in a log.
 
-    Lines that begin like an error are preferred to those that only mention one.
+    Include the log's first line if it mentions an error.
+
+    Lines that begin like an error message, such as `Error:`, are preferred to lines that only mention an
+    error.
     """
     outer = [number for number, line in enumerate(lines) if not line[0].isspace()] or [0]
     mention = [number for number in outer if _MENTIONS_ERROR.search(lines[number])] or outer[:1]
@@ -118,7 +129,10 @@ def _messages(lines: list[str]) -> list[str]:
 
 
 def _with_continuation(lines: list[str], number: int) -> str:
-    """Return a line, joined with the following lines if it only introduces them, as in `Error: 400 {`."""
+    """Return the line at index `number`, joined with any lines that continue it.
+
+    A line is continued if it only introduces the details that follow, as `Error: 400 {` does.
+    """
     first, *following = lines[number : number + 1 + _CONTINUATION_LINES_MAX]
     if not following or not _CONTINUES.search(first):
         return first.strip()

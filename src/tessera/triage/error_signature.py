@@ -1,7 +1,8 @@
-"""Reduce a line of an error to what stays the same when the same failure happens again.
+"""Reduce a line of an error to the parts that stay the same when the same failure happens again.
 
-Every pattern begins only at the start of a token and never rescans one, so the time is linear in the line's
-length. Keep it so: errors are written by anyone who holds a lease.
+The running time is linear in the line's length, because every regular expression starts matching only at the
+start of a token and never rescans a token. Keep the time linear: any worker that holds a lease can submit
+arbitrary error text.
 """
 
 from __future__ import annotations
@@ -69,7 +70,8 @@ _NAME: Final = re.compile(r"(?:KeyError:|No module named|has no attribute|\bname
 def signature(line: str) -> str:
     """Replace a line's ids, numbers, URLs, paths, times and durations with placeholders.
 
-    Status and exit codes, the names of tests and missing keys or modules are kept, digits included.
+    The following are kept even if they contain digits: status codes, exit codes, test names, and the names of
+    missing keys or modules.
     """
     kept = [code for found in _STATUS.findall(line) for code in found if code in _STATUSES]
     kept += _CODE.findall(line) + _DIAGNOSTIC.findall(line)
@@ -90,12 +92,19 @@ def _general(text: str) -> str:
 
 
 def _without_ids(text: str) -> str:
-    """Replace each id with 0: a short hash may consist of digits only, so ids and numbers must be alike."""
+    """Replace each id in `text` with the number 0, so that ids later get the same placeholder as numbers.
+
+    A short hash sometimes consists of digits only, and then looks like a number. With separate placeholders,
+    two occurrences of the same error could get different signatures.
+    """
     return _IDS.sub(lambda found: "0" if not found["word"] or _is_random(found[0]) else found[0], text)
 
 
 def _is_random(word: str) -> bool:
-    """Return True if a long alphanumeric word looks random. Names like `Base64DecodeError` do not."""
+    """Return True if a long alphanumeric word looks random.
+
+    Return False for a name like `Base64DecodeError`.
+    """
     if word.endswith(("Error", "Exception")):
         return False
     letters, numbers = _DIGITS.subn("", word)

@@ -1,7 +1,7 @@
 """Match tasks against a `TaskFilter`.
 
-Indexes narrow by queue, kind, state, effect class and id prefix. The other conditions are checked in a
-bounded scan.
+The conditions on queue, kind, state, effect class and id prefix use database indexes. The other conditions
+are checked by scanning a limited number of tasks.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _ID_PART = 8  # the shortest search word that is matched against task ids
 
 
 def parse_time(stamp: str | None, field: str) -> int | None:
-    """Convert a request's RFC 3339 time to microseconds since 1970. None stays None."""
+    """Convert a request's RFC 3339 time to microseconds since 1970. Return None if `stamp` is None."""
     if stamp is None:
         return None
     try:
@@ -37,7 +37,10 @@ def parse_time(stamp: str | None, field: str) -> int | None:
 
 
 class TaskScan:
-    """A bounded scan for the matching tasks that the caller can read, newest first by default."""
+    """A search for tasks that match a filter and that the caller can read.
+
+    It scans a limited number of tasks, newest first by default.
+    """
 
     def __init__(
         self, tx: Transaction, caller: Caller, request: TaskFilter, *, oldest_first: bool = False
@@ -82,7 +85,7 @@ class TaskScan:
         return int(self._tx.one("count_tasks_of", **self._lanes()).value)
 
     def after(self, last: int | None) -> Iterator[TaskRow]:
-        """Yield the matches after the task with serial `last`, up to the scan limit.
+        """Yield matching tasks up to the scan limit, starting after the task with row id `last`.
 
         Afterwards, `ended` is true if no tasks are left to scan.
         """
@@ -123,7 +126,10 @@ class TaskScan:
         return dict(queues=self._queues, states=states, kind=self._request.kind, effect=self._effect)
 
     def _matching(self, rows: Sequence[TaskRow]) -> set[int]:
-        """Return the serials of the matching rows, checking the cheapest conditions first."""
+        """Return the serials (row ids) of the tasks that match the filter.
+
+        The cheapest conditions are checked first.
+        """
         remaining = [row for row in rows if self._fits(row)]
         if remaining and self._request.cause is not None:
             remaining = self._with_cause(remaining, self._request.cause)
@@ -150,9 +156,10 @@ class TaskScan:
         return self._error is None or self._error in (row.last_error or "").casefold()
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
-        """Return the dead tasks with this cause id, including those that an open alert lists under it.
+        """Return the dead tasks whose error has the cause id `cause`.
 
-        An alert may carry a cause id that an earlier release computed differently.
+        Tasks that an open alert lists under `cause` are included too, because the alert may have been opened
+        by an earlier release that computed cause ids differently.
         """
         dead = [row for row in rows if row.state == DEAD]
         others = {row.serial for row in dead if cause_of(row.last_error) != cause}
@@ -163,11 +170,14 @@ class TaskScan:
 
     @staticmethod
     def _has(texts: dict[int, str], row: TaskRow, word: str) -> bool:
-        """Return True if the word occurs in the task's text, or is long enough and occurs in its id."""
+        """Return True if `word` occurs in the task's text.
+
+        A word of 8 or more characters may also match the task id.
+        """
         return word in texts[row.serial] or (len(word) >= _ID_PART and word in row.task_id.casefold())
 
     def _texts(self, rows: Sequence[TaskRow]) -> dict[int, str]:
-        """Return each task's searchable text, casefolded, by serial."""
+        """Return each task's searchable text, casefolded and keyed by the task's serial (row id)."""
         serials = json_text([row.serial for row in rows])
         texts = {row.serial: [row.kind, row.last_error, row.park_reason, row.cancel_reason] for row in rows}
         documents = [
@@ -184,7 +194,11 @@ class TaskScan:
 
 
 def workers(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, str]:
-    """Return each task's lease holder, or else the worker of its last result, by serial."""
+    """Return the name of each task's worker, keyed by the task's serial (row id).
+
+    The worker is the lease holder. For a task without a lease, it is the worker that submitted the last
+    result.
+    """
     serials = [row.serial for row in rows if row.attempts and row.worker is None]
     last = tx.all("last_workers", serials=json_text(serials)) if serials else []
     held = {row.serial: row.worker for row in rows if row.worker is not None}

@@ -17,7 +17,7 @@ from tessera.triage.models import FoundTasks
 def full_page(
     find_tasks: Callable[..., FoundTasks], limit: int, after: str | None = None, **filters: Any
 ) -> FoundTasks:
-    """Call `find_tasks` until it has found `limit` tasks or scanned them all."""
+    """Call `find_tasks` repeatedly, until `limit` tasks have been found or no tasks are left to scan."""
     page = find_tasks(limit=limit, after=after, **filters)
     while is_short(page, limit):
         page = extended(page, find_tasks(limit=limit - len(page.tasks), after=page.next, **filters))
@@ -30,5 +30,5 @@ def is_short(page: FoundTasks, limit: int) -> bool:
 
 
 def extended(page: FoundTasks, more: FoundTasks) -> FoundTasks:
-    """Return the page with the following results appended."""
+    """Return a copy of `page` with the search results in `more` appended."""
     return replace(page, tasks=[*page.tasks, *more.tasks], looked=page.looked + more.looked, next=more.next)

@@ -33,7 +33,7 @@ TaskIds = Annotated[list[KnownId], Meta(min_length=1, max_length=limits.TASKS_PE
 
 
 class _IdFilter(Model, frozen=True, kw_only=True):
-    """A keyword-only field, so that it does not shift the positional fields of subclasses."""
+    """A base class for `id_prefix`, which is keyword-only to keep subclasses' positional fields in place."""
 
     id_prefix: KnownId | None = None  # matching tasks are listed in id order instead of by age
 
@@ -60,7 +60,8 @@ class FindTasks(TaskFilter, frozen=True):
     """A request for a page of matching tasks. Pass the previous page's `next` as `after`.
 
     `sort` orders by creation time (`newest`, `oldest`), by last change (`changed`, latest first) or by
-    `priority` (highest first). The last two cover only one scan of the newest tasks.
+    `priority` (highest first). `changed` and `priority` sort only the newest tasks, as many as one call can
+    scan.
     """
 
     sort: Sort = "newest"
@@ -112,7 +113,7 @@ class FoundTasks(Answer, frozen=True):
 
 
 class TaskCount(Answer, frozen=True):
-    """The number of matches among the `looked` tasks that were scanned.
+    """The number of matching tasks that one call found. `looked` is the number of tasks scanned.
 
     `next` is the cursor to continue counting from, or null at the end.
     """
@@ -123,7 +124,7 @@ class TaskCount(Answer, frozen=True):
 
 
 class AskFailures(Model, frozen=True):
-    """A request for the failure groups of one queue or of all queues.
+    """A request to group dead tasks by their error, in one queue or in all queues.
 
     Pass the previous response's `next` as `beyond`.
     """
@@ -133,7 +134,10 @@ class AskFailures(Model, frozen=True):
 
 
 class FailureGroup(Answer, frozen=True):
-    """Dead tasks with the same cause. `cause` is the group's id, and `error` summarizes its latest error."""
+    """A group of dead tasks with the same error.
+
+    `cause` is the group's id. `error` summarizes the latest error.
+    """
 
     cause: str
     error: str
@@ -145,10 +149,10 @@ class FailureGroup(Answer, frozen=True):
 
 
 class FailureGroups(Answer, frozen=True):
-    """Unresolved dead tasks grouped by cause, largest group first.
+    """The dead tasks that were neither requeued nor dismissed, grouped by error, largest group first.
 
-    `looked` is the number of dead tasks scanned, newest first. `next` is the cursor to continue from, or null
-    at the end.
+    `looked` is the number of dead tasks scanned. The scan starts at the newest task. `next` is the cursor to
+    continue from, or null at the end.
     """
 
     failures: list[FailureGroup]
@@ -158,7 +162,7 @@ class FailureGroups(Answer, frozen=True):
 
 
 class RequeueTasks(Model, frozen=True):
-    """A request to requeue dead or cancelled tasks. `change_id` adds them to an earlier change."""
+    """A request to requeue dead or cancelled tasks. Pass `change_id` to extend an earlier bulk change."""
 
     task_ids: TaskIds
     change_id: ChangeId | None = None
@@ -168,7 +172,7 @@ class RequeueTasks(Model, frozen=True):
 
 
 class CancelTasks(Model, frozen=True):
-    """A request to cancel tasks. `change_id` adds them to an earlier change."""
+    """A request to cancel tasks. Pass `change_id` to extend an earlier bulk change."""
 
     task_ids: TaskIds
     reason: Reason
@@ -179,7 +183,7 @@ class CancelTasks(Model, frozen=True):
 class DismissTasks(Model, frozen=True):
     """A request to mark dead tasks as needing no attention.
 
-    Setting `dismissed` to false removes the mark. `change_id` adds the tasks to an earlier change.
+    Set `dismissed` to false to reverse a dismissal. Pass `change_id` to extend an earlier bulk change.
     """
 
     task_ids: TaskIds
@@ -190,7 +194,8 @@ class DismissTasks(Model, frozen=True):
 class EditTasks(Model, frozen=True):
     """A request to edit ready or waiting tasks.
 
-    `undo` names a change whose edits to revert instead. `change_id` adds the tasks to an earlier change.
+    To revert an earlier edit instead, pass its change id as `undo`. Pass `change_id` to extend an earlier
+    bulk change.
     """
 
     task_ids: TaskIds
@@ -216,7 +221,9 @@ class Edited(Answer, frozen=True):
 
 
 class Requeued(Answer, frozen=True):
-    """The result of a bulk requeue. `requeued` maps each old task id to its successor's id.
+    """The result of a bulk requeue.
+
+    `requeued` maps each old task's id to the id of the task that replaces it.
 
     `passed_over` gives the reason for each skipped task. `change_id` can be used to undo the requeue.
     """
@@ -252,11 +259,12 @@ class Dismissed(Answer, frozen=True):
 
 
 class Undone(Answer, frozen=True):
-    """The result of undoing a change.
+    """The result of undoing a bulk change.
 
-    `cancelled` lists the successors that were cancelled, and `requeued` maps cancelled tasks to their new
-    successors. `recalled` lists the tasks that are no longer dismissed, and `restored` those whose edits were
-    reverted. `passed_over` gives the reason for each skipped task.
+    Undoing a requeue cancels the new tasks, which `cancelled` lists. Undoing a cancel requeues the tasks, and
+    `requeued` maps their old ids to the new ids. `recalled` lists the tasks that are no longer dismissed.
+    `restored` lists the tasks whose edits were reverted. `passed_over` gives the reason for each skipped
+    task.
     """
 
     cancelled: list[str]
@@ -268,16 +276,20 @@ class Undone(Answer, frozen=True):
 
 
 class AskChange(Model, frozen=True):
-    """A request for the effects of a change. Pass the previous response's `next` as `beyond`."""
+    """A request for the tasks that a bulk change affected.
+
+    Pass the previous response's `next` as `beyond`.
+    """
 
     change_id: ChangeId
     beyond: Annotated[int, Meta(ge=0, le=limits.INTEGER_MAX)] = 0
 
 
 class Change(Answer, frozen=True):
-    """The tasks that a change requeued, cancelled, dismissed or edited, within one range of the event log.
+    """The tasks that a bulk change requeued, cancelled, dismissed or edited.
 
-    `requeued` maps old task ids to new ones. `next` is the start of the next range, or null at the end.
+    One response covers one range of the event log. `next` is the start of the next range, or null at the end.
+    `requeued` maps old task ids to new task ids.
     """
 
     change_id: str
@@ -314,7 +326,8 @@ class HeldTask(Answer, frozen=True):
 class WorkerView(Answer, frozen=True):
     """A worker and its leased tasks.
 
-    `lapses` counts its leases that expired in the last hour, and `lapsed_at` is when the latest one did.
+    `lapses` counts the worker's leases that expired in the last hour. `lapsed_at` is the time of the latest
+    expiry.
     """
 
     worker: str
@@ -336,7 +349,7 @@ class Workers(Answer, frozen=True):
 
 
 class AskCosts(Model, frozen=True):
-    """A request for the costs of model jobs, optionally in one queue or registered within a period."""
+    """A request for the costs of model jobs, optionally filtered by queue or by registration time."""
 
     queue: Name | None = None
     since: Instant | None = None
@@ -355,8 +368,8 @@ class Cost(Answer, frozen=True):
 class Costs(Answer, frozen=True):
     """The costs of model jobs by queue, worker and model (highest first) and by UTC day (latest first).
 
-    `looked` is the number of jobs included, newest first, and `whole` is false if there are more. `tokens`
-    adds up the reported usage, excluding tasks that retention has removed.
+    `looked` is the number of jobs included. `whole` is false if there were too many jobs and only the newest
+    were included. `tokens` adds up the reported usage, excluding tasks that retention has removed.
     """
 
     total_usd: float

@@ -20,7 +20,10 @@ HOUR_US: Final = 3_600 * SECOND_US
 
 
 class RecentThroughput(Struct, frozen=True):
-    """Completed tasks per queue and minute, counted in the event log up to the sequence number `place`."""
+    """The number of completed tasks per queue and minute.
+
+    `place` is the sequence number of the last event read.
+    """
 
     minutes: list[DoneInMinute]
     place: int
@@ -31,9 +34,9 @@ class RecentThroughput(Struct, frozen=True):
 def recent_throughput(
     tx: Transaction, runtime: Runtime, caller: Caller, request: int | None
 ) -> RecentThroughput:
-    """Count the tasks completed after a sequence number in the event log.
+    """Count the tasks completed per queue and minute since the event numbered `request`.
 
-    Without a number, count those of the last hour, searching at most 500,000 events.
+    If `request` is None, count the tasks completed in the last hour, searching at most 500,000 events.
     """
     last = tx.one("last_seq").value or 0
     place, since = request, None
@@ -53,9 +56,9 @@ def recent_throughput(
 
 
 def resolved_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
-    """Count each queue's dead tasks that were requeued or dismissed.
+    """Count the dead tasks that were requeued or dismissed, keyed by queue name.
 
-    Only the newest 5,000 dead tasks of each kind are checked. Older ones count as unresolved.
+    Only the newest 5,000 dead tasks of each kind are checked. Older dead tasks are not counted.
     """
     rows: list[HandledDead] = tx.all("resolved_dead", limit=FAILURES_SCANNED_MAX)
     lineages = Lineages(tx, (row.serial for row in rows if row.cancel_reason is None))

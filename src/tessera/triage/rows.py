@@ -1,4 +1,4 @@
-"""Row types of the triage statements."""
+"""Row types for the triage SQL statements."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class TextOfTask(Row, frozen=True):
-    """A task's brief, output or note. It is bytes, because damaged data may not be valid UTF-8."""
+    """A task's brief, output or note. `text` is bytes, because damaged data may not be valid UTF-8."""
 
     serial: int
     text: bytes | None
@@ -28,7 +28,10 @@ class DoneInMinute(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that may be resolved, with its queue's name. `cancel_reason` is set if dismissed."""
+    """A dead task that was dismissed or may have been requeued.
+
+    `name` is the name of the task's queue. `cancel_reason` is set if the task was dismissed.
+    """
 
     name: str
     serial: int
@@ -55,7 +58,7 @@ class EditRow(Row, frozen=True):
 
 
 class HasHandover(Row, frozen=True):
-    """Flags for whether a task has notes and questions."""
+    """Two flags: whether a task has any notes, and whether it has any questions."""
 
     notes: int
     questions: int
@@ -74,7 +77,10 @@ class JobCost(Row, frozen=True):
 
 
 class FamilyCosts(Row, frozen=True):
-    """The cost of a task's model jobs including its descendants'. `under_usd` is the descendants' share."""
+    """The total cost of the model jobs of a task and its descendants.
+
+    `under_usd` is the descendants' share.
+    """
 
     jobs: int
     cost_usd: float
@@ -82,9 +88,10 @@ class FamilyCosts(Row, frozen=True):
 
 
 class DailyCost(Row, frozen=True):
-    """The cost of one day's model jobs for a queue, worker and model, as retention keeps it.
+    """The total cost of one day's model jobs for one queue, worker and model.
 
-    Days are numbered since 1970. `worker` is empty if it is unknown.
+    Retention keeps the costs of removed tasks in this form. `day` counts days since 1970. `worker` is empty
+    if the worker is unknown.
     """
 
     day: int

@@ -45,8 +45,9 @@ _SORT_KEYS: Final[dict[str, Callable[[TaskRow], tuple[int, int]]]] = {
 def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks) -> FoundTasks:
     """Search for tasks in the queues that the caller can read, newest first by default.
 
-    One call scans at most 10,000 tasks or 32 MiB of text. If it reaches that limit, the page ends early and
-    `next` continues the scan. Sorting by `changed` or `priority` covers only one scan of the newest tasks.
+    One call scans at most 10,000 tasks or 32 MiB of text. If the call reaches that limit, the page ends early
+    and `next` continues the scan. Sorting by `changed` or `priority` covers only the newest tasks, up to that
+    limit.
     """
     scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest")
     if (sort_key := _SORT_KEYS.get(request.sort)) is not None:
@@ -70,7 +71,10 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
 
 
 def count_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: CountTasks) -> TaskCount:
-    """Count the tasks that match a filter. If an index is not enough, each call scans up to 10,000 tasks."""
+    """Count the tasks that match a filter.
+
+    Unless an index provides the count, a call scans up to 10,000 tasks.
+    """
     scan = TaskScan(tx, caller, request)
     if scan.by_index:
         count = scan.count()
@@ -81,7 +85,7 @@ def count_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Coun
 
 
 def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFailures) -> FailureGroups:
-    """Group dead tasks by error, excluding those that were requeued or dismissed.
+    """Group dead tasks by error, excluding tasks that were requeued or dismissed.
 
     Errors that differ only in numbers, ids, paths, addresses and times form one group. One call scans up to
     5,000 dead tasks, newest first.
@@ -121,14 +125,18 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
 
 
 def titles(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> dict[int, str]:
-    """Return the tasks' titles by serial. A workspace's API keys get none, since titles can reveal briefs."""
+    """Return the tasks' titles, keyed by each task's serial (row id).
+
+    The result is empty if the caller's API key belongs to a workspace. Such a key may read a brief only under
+    a lease, and a title can reveal part of the brief.
+    """
     if not rows or caller.workspace_id is not None:
         return {}
     return handover.titles_of(tx, [row.serial for row in rows])
 
 
 def overview_rows(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, OverviewRow]:
-    """Return the tasks' overview rows, which include their latest progress, by serial."""
+    """Return each task's overview, including its latest progress, keyed by the task's serial (row id)."""
     serials = json_text([row.serial for row in rows])
     return {row.serial: row for row in tx.all("overview_of", serials=serials)} if rows else {}
 

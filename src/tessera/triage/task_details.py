@@ -17,7 +17,10 @@ from tessera.triage.search import titles
 
 
 class About(Struct, frozen=True):
-    """A task's title, latest successor, costs including descendants, and progress."""
+    """Extra details of a task: its title, progress and costs, and the latest task created by requeuing it.
+
+    `costs` includes the costs of the task's descendants.
+    """
 
     title: str
     successor_id: str | None
@@ -27,7 +30,10 @@ class About(Struct, frozen=True):
 
 
 def about(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> About:
-    """Return the extra details of a task in a queue that the caller can read."""
+    """Return the extra details for a task's page in the web UI.
+
+    The caller must be able to read the task's queue.
+    """
     task = tasks.readable_task(tx, caller, request.task_id)
     return About(
         title=titles(tx, caller, [task]).get(task.serial, ""),

@@ -1,4 +1,4 @@
-"""List the workers that hold leases or recently lost one."""
+"""List the workers that hold leases or whose leases recently expired."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ from tessera.triage.search import overview_rows, titles
 
 
 def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorkers) -> Workers:
-    """List workers by name, with their leased tasks in the queues that the caller can read.
+    """List the workers that hold leases, sorted by name, each with its leased tasks.
 
-    Workers whose lease expired in the last hour are included.
+    Workers whose lease expired in the last hour are included too. Only queues that the caller can read are
+    covered.
     """
     queues = tasks.covered(tx, caller)
     rows: list[TaskRow] = tx.all(
@@ -73,7 +74,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
 
 
 def _lapses(tx: Transaction, caller: Caller) -> Sequence[EventRow]:
-    """Return the events of leases that expired in the last hour, latest first."""
+    """Return an event for each lease that expired in the last hour, latest first."""
     last = tx.one("last_seq").value or 0
     hour_ago = tx.now - LAPSES_SHOWN_SECONDS * SECOND_US
     first = max(first_event_at(tx, hour_ago, last), last - LAPSES_SEARCHED_MAX)

@@ -49,13 +49,20 @@ class BaseKeeper:
         return self._engine.submit(store_restored, 0, "[]").result()
 
     def make_topic(self) -> MadeTopic:
-        """Create a topic for a role in the ordered log that decides lite claims."""
+        """Create a topic in the ordered log (such as Hedera) that decides which worker wins a lite claim.
+
+        Each role in a workspace has such a topic.
+        """
         return MadeTopic(run_steps(self._log.make_topic(), self._engine, OWNER))
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> TopicsVerified:
-        """Verify one lite claim topic, or all of them, and compare the winners with the store's claims."""
+        """Verify the ordered log's topic `topic_id`, or all topics if `topic_id` is None.
+
+        A topic's messages determine which worker won each lite claim. These winners are compared with the
+        claims recorded in the store.
+        """
         if mirror is None:
             return run_steps(verify_topics(topic_id, self._log, on_progress), self._engine, OWNER)
         from tessera.lite.hedera_mirror import MirrorLog  # not needed for the built-in log
@@ -81,7 +88,7 @@ class DatabaseKeeper(BaseKeeper):
     """Maintenance operations for an open PostgreSQL store."""
 
     def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> NoReturn:
-        """Raise `InvalidRequest`, pointing to PostgreSQL's own backup tools."""
+        """Raise `InvalidRequest` with a message that recommends PostgreSQL's own backup tools."""
         raise InvalidRequest(
             "use PostgreSQL's own tools to back up this store: `pg_dump --format=custom` for a snapshot, or "
             "`pg_basebackup` with WAL archiving for point-in-time recovery"
@@ -97,11 +104,14 @@ def backup(
     unsound: bool = False,
     on_progress: ProgressCallback = ignore_progress,
 ) -> BackedUp:
-    """Copy a snapshot of the store at `path`, which may be in use, to `file`.
+    """Write a snapshot of the store at `path` to `file`. The store may be in use.
 
-    The copy is written to a temporary file, synced, verified and then renamed, so a failure leaves `file`
-    unchanged. Raises `InvalidRequest` if `file` exists (unless `force`), is used as a store, or is the store
-    itself. Raises `Unavailable` if the write fails or the copy fails verification (unless `unsound`).
+    The snapshot is written to a temporary file, synced, verified and then renamed, so a failure leaves `file`
+    unchanged.
+
+    Raises `InvalidRequest` if `file` is this store or another store, or if `file` exists and `force` is
+    false. Raises `Unavailable` if the write fails, or if the snapshot fails verification and `unsound` is
+    false.
     """
     _check_backup_paths(path, file, force)
     with backup_copy.refusals(), store_files.partial(file, runtime, 0o600) as temporary:
@@ -128,9 +138,11 @@ def restore(
 ) -> Restored:
     """Restore the backup `file` as the store at `path`.
 
-    A copy of the backup is upgraded, verified and given a new epoch, which invalidates everything issued
-    since the backup. The copy then atomically replaces the store. Fails if the store exists (unless `force`)
-    or is in use, or if the backup fails verification (unless `unsound`).
+    The backup is copied, and the copy is upgraded and verified. The copy then starts a new epoch, which
+    invalidates all leases and fencing tokens issued earlier. Finally, the copy atomically replaces the store.
+
+    Fails if the store is in use, if the store exists and `force` is false, or if the backup fails
+    verification and `unsound` is false.
     """
     _check_restore_paths(path, file, force)
     with (
@@ -155,7 +167,7 @@ def _begin_epoch(
     unsound: bool,
     on_progress: ProgressCallback,
 ) -> Epoch:
-    """Verify the temporary copy of a backup and start a new epoch in it."""
+    """Verify the temporary copy of a backup, then invalidate its leases and fencing tokens."""
 
     def now_us() -> int:
         return max(runtime.now_us(), previous.last_instant)

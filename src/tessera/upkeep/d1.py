@@ -51,7 +51,10 @@ class D1Keeper(BaseKeeper):
             )
 
     def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> BackedUp:
-        """Write a verified SQLite snapshot as of the end of the copy. A failure leaves `file` unchanged."""
+        """Write a verified SQLite copy of the store to `file`. A failure leaves `file` unchanged.
+
+        The copy shows the store as it was when the copying ended.
+        """
         if not store_files.directory_of(file).is_dir():
             raise InvalidRequest(f"directory {store_files.directory_of(file)} does not exist")
         if not force:
@@ -87,7 +90,7 @@ class D1Keeper(BaseKeeper):
 def restore(
     file: str, url: str, runtime: Runtime, *, unsound: bool, on_progress: ProgressCallback
 ) -> Restored:
-    """Restore a backup into an empty D1 database and start a new epoch."""
+    """Restore a backup into an empty D1 database, and invalidate all earlier leases and fencing tokens."""
     if not os.path.isfile(file):
         raise NotFound(f"backup file {file} does not exist")
     with refusals(), store_files.partial(file, runtime, 0o600) as temporary:

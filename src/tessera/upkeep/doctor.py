@@ -53,13 +53,19 @@ def doctor(path: str, runtime: Runtime, *, patience_seconds: float = BUSY_SECOND
 def diagnosis(
     store: str, advice: list[Advice], times: TimeFigures | None, files: FileFigures | None = None
 ) -> Diagnosis:
-    """Return a diagnosis that is `ok` unless some advice needs action."""
+    """Build a diagnosis from the results of the checks.
+
+    The diagnosis is `ok` unless a result needs action.
+    """
     ok = all(item.level != "act" for item in advice)
     return Diagnosis(ok=ok, store=store, advice=advice, files=files, times=times)
 
 
 def schema_advice(version: int | None, current: int, subject: str = "store") -> Advice:
-    """Compare a store's schema version (None if the database is empty) with the current version."""
+    """Compare a store's schema `version` with the `current` version.
+
+    `version` is None for an empty database.
+    """
     if version is None:
         return Advice(subject, "act", "the database does not contain a store yet", _CREATE)
     versions = f"(schema {version}; this version uses {current})"
@@ -81,7 +87,7 @@ def _check_file(facts: Facts, path: str) -> Iterator[Advice]:
 
 
 def _file_problem(facts: Facts, path: str) -> Advice | None:
-    """Return the reason why the store cannot be used at all, or None."""
+    """Return advice if a problem prevents the store from being used at all. Otherwise return None."""
     problem, fix = None, None
     if not facts.folder_exists:
         problem = f"the directory of {path} does not exist"
@@ -225,7 +231,7 @@ def late(times: TimeFigures) -> Iterator[Advice]:
 
 
 def contents(tx: Transaction, runtime: Runtime) -> list[Advice]:
-    """Report tasks and queues that need attention, and an incomplete search index."""
+    """Report the tasks and queues that need attention. Also report if the search index is incomplete."""
     advice = [*_check_waiting_tasks(tx, runtime), *_check_queues(tx)]
     if index.needs_backfill(tx):
         message = "some records and objects have not been added to the search index since an upgrade"
@@ -257,7 +263,7 @@ def _check_waiting_tasks(tx: Transaction, runtime: Runtime) -> Iterator[Advice]:
 
 
 def _check_queues(tx: Transaction) -> Iterator[Advice]:
-    """Report the queues whose ready tasks do not start: paused, stalled, or held back by limits."""
+    """Report the queues whose ready tasks do not start because the queue is paused, stalled or at a limit."""
     queues = tx.all("all_queues")
     health = {row.name: row for row in tx.all("health", now=tx.now)}
     stalled_names = stalled.stalled_queues(tx, queues, health)

@@ -21,7 +21,7 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
 
 
 def diagnose(facts: Facts) -> Diagnosis:
-    """Turn the results of a probe into a diagnosis."""
+    """Turn the facts collected from a PostgreSQL server into a diagnosis."""
     advice = list(_check_reachable(facts))
     if facts.server is not None:
         advice += [

@@ -1,8 +1,8 @@
-"""The entry types of the export format, one per line of a file. See docs/guides/export.md.
+"""The entry types of the export format. Each line of an export file is one entry. See docs/guides/export.md.
 
-New fields need a default, so that older files can still be read. Readers reject unknown fields and entry
-types, so adding either requires raising `FORMAT`. Fields added in format 2 are `UNSET` when they have no
-value, and always in format 1.
+A new field needs a default, so that older files can still be read. Readers reject unknown fields and entry
+types, so adding either requires incrementing `FORMAT`. A field that was added in format 2 is `UNSET` when it
+has no value. In a format 1 export, such a field is always `UNSET`.
 """
 
 from __future__ import annotations
@@ -52,7 +52,10 @@ KeyHash = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}$(?!\n)")]
 
 
 class TaskProgress(Model, frozen=True):
-    """The progress that a task's last attempt reported, and the time of its checkpoint."""
+    """The progress that a task's last attempt reported.
+
+    `saved_at` is when the task's checkpoint was saved.
+    """
 
     fencing_token: Count
     line: str | None
@@ -62,7 +65,10 @@ class TaskProgress(Model, frozen=True):
 
 
 class TaskEntry(Model, frozen=True, tag="task"):
-    """A task, including the state that its next worker needs. `waits_for` is the reason why it is waiting."""
+    """An exported task, including the state that its next worker needs.
+
+    `waits_for` says what the task waits for.
+    """
 
     task_id: TaskId
     queue: Name
@@ -121,7 +127,7 @@ class ResultEntry(Model, frozen=True, tag="result"):
 
 
 class InputEntry(Model, frozen=True, tag="input"):
-    """The input that resumed a parked task."""
+    """The human input that resumed a parked (waiting) task."""
 
     task_id: KnownId
     park: Count
@@ -216,7 +222,10 @@ class RemovedReceipt(Model, frozen=True):
 
 
 class Tombstone(Model, frozen=True):
-    """A dead task's tombstone record, and the words from its brief that make it searchable."""
+    """The record that warns agents about work similar to a dead task.
+
+    `words` are taken from the task's brief, and let searches find the record.
+    """
 
     value: Document
     created_at: str
@@ -236,7 +245,7 @@ class RemovedEntry(Model, frozen=True, tag="removed"):
 
 
 class CostEntry(Model, frozen=True, tag="cost"):
-    """The cost of removed tasks' model jobs for one day, worker and model."""
+    """The total cost of one day's model jobs for one worker and model. It covers only removed tasks."""
 
     queue: Name
     day: str
@@ -248,7 +257,10 @@ class CostEntry(Model, frozen=True, tag="cost"):
 
 
 class InstructionsEntry(Model, frozen=True, tag="instructions"):
-    """The instructions for a queue or for one kind of task. In a file, they are part of the queue's line."""
+    """The instructions for a queue or for one kind of task.
+
+    In an export file, the instructions are part of the line that describes the queue.
+    """
 
     queue: Name
     text: str
@@ -269,7 +281,7 @@ class PauseEntry(Model, frozen=True, tag="pause"):
 
 
 class ScheduleEntry(Model, frozen=True, tag="schedule"):
-    """A schedule, and the time up to which its slots have been processed."""
+    """An exported schedule. Its scheduled runs have been processed up to the time `settled_at`."""
 
     name: Name
     task: Document
@@ -295,7 +307,10 @@ class ItemEntry(Model, frozen=True, tag="item"):
 
 
 class FeedHeadEntry(Model, frozen=True, tag="feed_head"):
-    """A feed head that a restore raised to `cursor`. `follows` is the cursor of the feed's last item."""
+    """A jump in a feed's latest cursor, caused by restoring a backup.
+
+    `cursor` is the feed's latest cursor after the jump. `follows` is the cursor of the feed's last item.
+    """
 
     feed: Name
     cursor: Version
@@ -303,7 +318,7 @@ class FeedHeadEntry(Model, frozen=True, tag="feed_head"):
 
 
 class BucketEntry(Model, frozen=True, tag="bucket"):
-    """A bucket. `created_at` is null for a built-in one."""
+    """A bucket. `created_at` is null for a built-in bucket."""
 
     name: Name
     description: str | None
@@ -311,7 +326,7 @@ class BucketEntry(Model, frozen=True, tag="bucket"):
 
 
 class ObjectEntry(Model, frozen=True, tag="object"):
-    """One version of an object. `sha256` identifies the blob with its content."""
+    """One version of an object. `sha256` identifies the blob that holds the version's content."""
 
     bucket: Name
     key: Key
@@ -348,12 +363,15 @@ def read_entry(document: bytes) -> Entry:
 
 
 def conflict_name(entry: Sequenced) -> str:
-    """Return the name under which `passed_over` and `conflicts` list a feed or an object."""
+    """Return the name that an import uses for a feed or object in `passed_over` and `conflicts`."""
     return f"object {entry.bucket}/{entry.key}" if isinstance(entry, ObjectEntry) else f"feed {entry.feed}"
 
 
 def references(entry: Entry) -> set[str]:
-    """Return the ids of the tasks that an entry refers to, or the name of its record, feed or object."""
+    """Return the ids of the tasks that an entry refers to.
+
+    For an entry of a record, feed or object, return the name of that record, feed or object instead.
+    """
     if isinstance(entry, Sequenced):
         return {conflict_name(entry)}
     if isinstance(entry, RecordEntry):

@@ -1,10 +1,10 @@
-"""Replay the event log against the table of task transitions, without any I/O.
+"""Check the event log against the allowed transitions between task states, without any I/O.
 
 One event does not always determine a task's state: a new task is ready or waiting, and a submit either
 completes the task or fails the attempt. The audit therefore tracks a set of possible states for each task.
 
-Retention may have removed events. The gaps in the sequence numbers must then add up to the number removed,
-and a task whose first event is gone is checked against its remaining events.
+Retention may have removed events. The number of missing sequence numbers must then equal the number of
+removed events. If a task's first event was removed, the task is checked against its remaining events.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _BIT = {name: 1 << position for position, name in enumerate(_AUDIT_STATES)}
 
 
 def _rules() -> dict[int, tuple[int, int]]:
-    """Map each event type to bit masks of the task states that are possible before and after it."""
+    """Map each event type to two bit masks: the possible task states before and after the event."""
     rules: dict[str, tuple[int, int]] = {}
     for (before, after), events in TASK.items():
         source = _BIT[_NOTHING if before is None else STATES[before]]
@@ -50,7 +50,10 @@ _MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # dead-lettering a ready task
 
 
 class _History(Struct, gc=False):
-    """One task's possible states and totals, derived from its events and results."""
+    """The states that one task could be in, and its counts of claims, failures and so on.
+
+    They are derived from the task's events and results.
+    """
 
     possible: int = _BIT[_NOTHING]
     is_truncated: bool = False  # retention removed the task's first event
@@ -74,8 +77,8 @@ class Audit:
     def __init__(self, removed: int = 0, restores: Mapping[int, int] = MappingProxyType({})) -> None:
         """Start an audit.
 
-        `removed` is the number of events that retention removed. `restores` maps the sequence number of each
-        restore event to that of the event before it.
+        `removed` is the number of events that retention removed. `restores` is keyed by the sequence number
+        of each restore event. Each value is the sequence number of the preceding event.
         """
         self._tasks: dict[int, _History] = {}
         self._removed, self._restores = removed, restores
@@ -103,7 +106,10 @@ class Audit:
             yield from self._apply(item, event, self._tasks.setdefault(event.serial, _History()))
 
     def gaps(self) -> Iterator[tuple[str, str]]:
-        """Check that retention accounts for every missing event. Call this after the last event."""
+        """Report a problem unless the number of missing events equals the number that retention removed.
+
+        Call this method after passing in the last event.
+        """
         if self._missing != self._removed:
             yield "log", f"is missing {self._missing} events, but retention removed {self._removed}"
 

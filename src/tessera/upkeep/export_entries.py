@@ -1,4 +1,4 @@
-"""The `export_entries` operation, which reads a store page by page as the entries in `entries.py`."""
+"""The `export_entries` operation, which reads a store page by page. `entries.py` defines the entry types."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     """Return one page of an export.
 
     Tasks come oldest first, each followed by its results, inputs, questions, notes and model jobs. A page
-    ends after about 4 MiB. Tasks in workspaces are omitted. Request `format` 2 for a complete export: format
-    1 omits anything that its readers would reject.
+    ends after about 4 MiB. Tasks in workspaces are omitted. Set `format` to 2 for a complete export. Format 1
+    omits the data that older versions of Tessera cannot import.
     """
     grants.require_admin(caller)
     if request.format == 1 and request.what not in ("tasks", "notes", "records"):
@@ -66,7 +66,10 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
 
 
 class _Reader:
-    """A reader for one part of an export. Its methods are named after the values of `what`."""
+    """A reader for one part of an export.
+
+    Each value of the request's `what`, such as `tasks`, selects a method.
+    """
 
     def __init__(self, tx: Transaction, caller: Caller, request: ExportEntries) -> None:
         self._tx, self._caller, self._request = tx, caller, request
@@ -79,7 +82,7 @@ class _Reader:
         self.not_exported: dict[str, int] = {}
 
     def pages(self) -> Pages:
-        """Yield cursors with their entries. Data that the API key may not read is reported in `left_out`."""
+        """Yield (cursor, entries) pairs. Data that the API key may not read is reported in `left_out`."""
         what = self._request.what
         if what not in _NEED_STORE_SCOPE:
             yield from getattr(self, what)()
@@ -138,8 +141,8 @@ class _Reader:
     def tasks(self) -> Pages:
         """Yield each task with all of its data.
 
-        In format 1 the cursor is a task id. In format 2 it is a serial, which stays valid if retention
-        removes the task.
+        In format 1, the cursor is a task id. In format 2, the cursor is the task's serial (row id), which
+        remains a valid cursor even if retention removes the task.
         """
         tx, request = self._tx, self._request
         by_id = request.format == 1
@@ -212,7 +215,10 @@ class _Reader:
             after = rows[-1].note
 
     def records(self) -> Pages:
-        """Yield every version of every record except tombstones, which are exported with their tasks."""
+        """Yield every version of every record.
+
+        Tombstones (records that describe dead tasks) are skipped, because they are exported with their tasks.
+        """
         grants.require_store_scope(self._caller)
         store, key, version = "", "", 0
         if self._request.after:

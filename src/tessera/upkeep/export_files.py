@@ -1,4 +1,7 @@
-"""Read feeds, buckets, objects and the list of blobs for an export. Bytes are fetched with `get_blob`."""
+"""Read feeds, buckets, objects and the list of blobs for an export.
+
+The contents of blobs and objects are fetched separately, with `get_blob`.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,11 @@ _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its o
 
 
 def feeds(tx: Transaction, after: str) -> Pages:
-    """Yield the items of each feed in order, and its head if that is above the last item."""
+    """Yield the items of each feed in order.
+
+    A restore can raise a feed's latest cursor above the cursor of the feed's last item. In that case, a
+    `FeedHeadEntry` with the raised cursor follows the last item.
+    """
     feed, _, last = after.partition("/")
     number, cursor = cursor_number(feed), cursor_number(last)
     page = dict(bytes=_INLINE_PAYLOAD_BYTES_MAX, limit=_ROWS_PER_READ)
@@ -53,7 +60,7 @@ def buckets(tx: Transaction, after: str) -> Pages:
 
 
 def blobs(tx: Transaction, after: str) -> Pages:
-    """Yield the hashes of the blobs, except for those that only hold the bytes of objects."""
+    """Yield the hash of each blob, skipping blobs that exist only to hold the content of an object."""
     while rows := tx.all("blobs_to_check", after=after, limit=PAGE_MAX):
         for row in rows:
             yield row.sha256, [{"type": "blob", "sha256": row.sha256}] if row.stands_alone else []
@@ -76,7 +83,10 @@ def objects(tx: Transaction, after: str) -> Pages:
 
 
 def cursor_number(cursor: str | None) -> int:
-    """Return the number in a cursor, or 0 if it is empty. Raise `NotFound` if it is not a number."""
+    """Parse a cursor as an integer.
+
+    Return 0 for an empty cursor, and raise `NotFound` for an invalid cursor.
+    """
     if not cursor:
         return 0
     if not (cursor.isascii() and cursor.isdigit() and len(cursor) < 19):

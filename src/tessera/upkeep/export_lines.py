@@ -110,7 +110,11 @@ def _pages(store: Any, what: str, queues: list[str] | None) -> Iterator[Exported
 
 
 def _is_progress(what: str, line: dict[str, Any]) -> bool:
-    """Return True for a task, bucket or blob line, or the first line of a feed or object."""
+    """Return True if this line of the export advances the progress count.
+
+    Each task, bucket and blob counts once. A feed or an object can span many lines, so only its first line
+    counts.
+    """
     if what == "feeds":
         return bool(line.get("follows", line["cursor"] - 1) == 0)
     if what == "objects":
@@ -119,7 +123,7 @@ def _is_progress(what: str, line: dict[str, Any]) -> bool:
 
 
 class _BlobReader:
-    """A reader that fetches blobs one at a time and reports damaged ones in `left_out`."""
+    """A reader that fetches blobs one at a time and reports damaged blobs in `left_out`."""
 
     def __init__(self, store: Any, left_out: dict[str, str]) -> None:
         self._store, self._left_out = store, left_out
@@ -131,7 +135,11 @@ class _BlobReader:
             yield from self._line(found.decode())
 
     def with_bytes(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
-        """Yield the entries, adding the data to each blob and inserting each object's blob before it."""
+        """Yield the entries together with the content that they refer to.
+
+        A blob entry gets the blob's data. An object entry is preceded by the blob that holds the object's
+        content.
+        """
         for entry in entries:
             if entry["type"] == "blob":
                 yield from self._line(entry["sha256"])

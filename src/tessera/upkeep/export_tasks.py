@@ -1,4 +1,4 @@
-"""Convert tasks, their related data and removed tasks to export entries."""
+"""Build the export entries for tasks, for their related data, and for tasks that retention removed."""
 
 from __future__ import annotations
 
@@ -78,7 +78,10 @@ class TaskPage:
         return [task if self._format == 1 else self._with_format_2_fields(task, row), *self._parts(row)]
 
     def _task(self, row: TaskRow) -> TaskEntry:
-        """Return a task's entry in format 1. A damaged brief becomes null, so that the import reports it."""
+        """Return a task's entry in export format 1.
+
+        A damaged brief is exported as null, which makes the import report the task.
+        """
         brief = self._briefs.get(row.serial)
         if brief is None:
             self._left_out[row.task_id] = f"its brief {_DAMAGED}"
@@ -124,7 +127,7 @@ class TaskPage:
         )
 
     def _with_format_2_fields(self, task: TaskEntry, row: TaskRow) -> TaskEntry:
-        """Add the fields of format 2."""
+        """Return a copy of a task's entry with the fields that only export format 2 has."""
         details: TaskDetails = self._details[row.serial]
         links: Sequence[ExportedLink] = self._links.get(row.serial, ())
         later = [link for link in links if link.other > row.serial and link.queue in self._queues]
@@ -234,9 +237,13 @@ class TaskPage:
 def removed(
     tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
 ) -> dict[int, RemovedEntry]:
-    """Return the removed tasks whose last receipt is among `leaves`, by that leaf.
+    """Return export entries for removed tasks, given a page of `leaves` from the Merkle tree of receipts.
 
-    A task that lost only its outputs also has leaves. It is skipped here, because its results carry them.
+    A task is included if its last receipt is among `leaves`. The result is keyed by the leaf number of that
+    receipt.
+
+    A task also has leaves if retention removed only its outputs. Such a task is skipped here, because its
+    receipts are exported with its results.
     """
     last = {
         removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues

@@ -1,10 +1,11 @@
 """The `import_entries` operation, which loads exported entries (see `entries.py`) into a store.
 
-Tasks keep their ids, receipts and idempotency keys. Existing data is never overwritten, so running an
-interrupted import again resumes it.
+Tasks keep their ids, receipts and idempotency keys. Existing data is never overwritten, so an interrupted
+import can be resumed by running it again.
 
 Leases are not imported: a leased task becomes ready, and its old fencing token is invalid. A queue that
-receives tasks is paused until `finish`, so that a parent cannot resume before its last child is imported.
+receives tasks is paused until a request sets `finish`, so that a parent task cannot resume before its last
+child is imported.
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
 
 
 class _Batch:
-    """The planner for all entries of one request, which it processes in order."""
+    """Plans the import of all the entries in one request, in the order given."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self.tasks = Tasks(plan, entries)
@@ -137,7 +138,7 @@ def _read(document: Raw, index: int) -> Entry:
 
 
 def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
-    """Return the lanes of the tasks that the caller may import."""
+    """Return the (queue, kind, effect class) combinations of the tasks that the caller may import."""
     lanes = set()
     for entry in entries:
         if isinstance(entry, TaskEntry | RemovedEntry):
@@ -153,7 +154,7 @@ def _add_lanes(lanes: list[Lane], tx: Transaction, runtime: Runtime) -> int:
 
 
 def _name(entry: Entry) -> str:
-    """Return the name under which `passed_over` lists an entry."""
+    """Return the key that identifies a skipped entry in the response's `passed_over`."""
     match entry:
         case RecordEntry():
             return f"{entry.store}/{entry.key}/{entry.version}"

@@ -1,7 +1,7 @@
 """Import feed items with their original cursors.
 
-An item is only appended after the item that preceded it in the export, so two feeds with the same name are
-never mixed.
+An item is appended only if the store's feed ends with the item that preceded it in the export. This check
+keeps the items of two different feeds with the same name from being mixed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant
 
 @dataclass(slots=True)
 class _Feed:
-    """A feed's state after the entries planned so far."""
+    """The state that a feed will have once the entries planned so far are written."""
 
     read_head: int = 0
     head: int = 0
@@ -50,7 +50,10 @@ class Feeds:
         return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
-        """Plan the import of an item, or of a jump of the head. Return False if the store has it already."""
+        """Plan the import of a feed item, or of a jump in the feed's latest cursor.
+
+        Return False if the store already has the item, or if the feed has already reached that cursor.
+        """
         grants.require_store_scope(self._plan.caller)
         feed = self._feeds[entry.feed]
         if conflict_name(entry) in self._plan.conflicts:
@@ -78,7 +81,10 @@ class Feeds:
         return True
 
     def _advance(self, entry: ItemEntry | FeedHeadEntry, unused_up_to: int) -> None:
-        """Move the head to an entry's cursor. A gap is recorded, so that `verify` accepts it."""
+        """Set the feed's latest cursor to the cursor of `entry`.
+
+        If this skips any cursors, record the gap so that `verify` does not report missing items.
+        """
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
             raise Conflict("items are missing between the store's copy of this feed and the export's")
@@ -87,7 +93,7 @@ class Feeds:
         feed.head = entry.cursor
 
     def close(self) -> None:
-        """Plan the new heads, and wake the readers that wait for items."""
+        """Plan to save each changed feed's latest cursor, and to wake the readers that wait for items."""
         plan = self._plan
         for name, feed in self._feeds.items():
             if feed.head != feed.read_head:

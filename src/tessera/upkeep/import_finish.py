@@ -1,6 +1,8 @@
-"""Finish an import: resolve deferred links, release tasks with nothing to wait for, and unpause the queues.
+"""Finish an import, after all entries have been loaded.
 
-Each call processes one page of the first step that has work left.
+There are three steps: link tasks to the relatives that came later in the export, release the waiting tasks
+that have nothing left to wait for, and unpause the queues. Each call finds the first step with work left and
+processes one page of that work.
 """
 
 from __future__ import annotations
@@ -21,8 +23,9 @@ from tessera.upkeep.rows import PendingLink
 def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
     """Plan the next step of finishing an import. Return True if another call is needed.
 
-    `is_busy` means that this transaction also imports entries and pauses the queues in `to_hold`. Those
-    entries may change the rows read here, so every step except the last is left to the next call.
+    `is_busy` is true if this transaction also imports entries, and `to_hold` lists the queues that it pauses
+    for them. The new entries may change the rows that this function reads. A busy transaction therefore only
+    performs the last step, unpausing the queues, and leaves any earlier step to the next call.
     """
     tx = plan.tx
     queues = plan.covered(names)

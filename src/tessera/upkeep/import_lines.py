@@ -29,7 +29,7 @@ _LOOKUPS_PER_BATCH_MAX: Final = 50
 
 
 def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], None]) -> Imported:
-    """Import the lines of an export. Empty objects stand for blank lines and are skipped."""
+    """Import the lines of an export. An empty dict in `lines` stands for a blank line and is skipped."""
     numbered = ((number, line) for number, line in enumerate(lines, 1) if line != {})
     number, header = next(numbered, (1, {}))
     with _at_line(number):
@@ -68,7 +68,7 @@ def _check_header(header: Line) -> None:
 
 
 def _with_integers(line: Line) -> Line:
-    """Turn fields such as 5.0 into 5. Some programs write every number of a file with a decimal point."""
+    """Convert fields such as 5.0 to the integer 5. Some programs write every number with a decimal point."""
     whole = {
         name: int(value)
         for name, value in line.items()
@@ -79,7 +79,7 @@ def _with_integers(line: Line) -> Line:
 
 @contextmanager
 def _at_line(number: int) -> Iterator[None]:
-    """Add the line number to an `InvalidRequest`."""
+    """Prefix the line number to the message of any `InvalidRequest` raised inside the `with` block."""
     try:
         yield
     except InvalidRequest as error:
@@ -101,7 +101,7 @@ class _Import:
         self._passed_over: dict[str, str] = {}
 
     def take(self, line: Line) -> list[Line]:
-        """Process a line, and return the entries that it contributes to the batch."""
+        """Process one line of the export, and return the entries from that line that belong in the batch."""
         kind = line.get("type")
         if kind == "queue":
             return self._queue(line)
@@ -119,7 +119,7 @@ class _Import:
         return []
 
     def add(self, entry: Line, number: int) -> None:
-        """Add an entry to the batch. A full batch is sent first."""
+        """Add an entry to the batch. If the batch is full, send it first and start a new batch."""
         with _at_line(number):
             document = strict_json(entry)
         if self._size + len(document) > BATCH_BYTES_MAX or len(self._batch) >= IMPORTED_TOGETHER_MAX:
@@ -170,7 +170,10 @@ class _Import:
         return named
 
     def _queue(self, line: Line) -> list[Line]:
-        """Create a queue and its limits, unless they exist. Return its instructions as entries."""
+        """Create the queue that `line` describes, and the queue's limits, unless they already exist.
+
+        Returns the queue's instructions as entries to import.
+        """
         settings = {name: value for name, value in line.items() if name not in _NOT_SETTINGS}
         name = decode(strict_json(settings), DefineQueue).name
         instructions, limits = _objects(line, "instructions"), _objects(line, "limits")

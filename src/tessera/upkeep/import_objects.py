@@ -46,7 +46,7 @@ class Objects:
         }
 
     def take_bucket(self, entry: BucketEntry) -> bool:
-        """Plan the import of a bucket. Return False if the store has it already."""
+        """Plan the import of a bucket. Return False if the store already has the bucket."""
         plan, name, description = self._plan, entry.name, entry.description
         grants.require_store_scope(plan.caller)
         check_text_size(description, "description", DESCRIPTION_BYTES_MAX)
@@ -66,7 +66,7 @@ class Objects:
         return True
 
     def take(self, entry: ObjectEntry) -> bool:
-        """Plan the import of a version. Return False if the store has it already."""
+        """Plan the import of one version of an object. Return False if the store already has that version."""
         plan, name = self._plan, (entry.bucket, entry.key)
         grants.require_store_scope(plan.caller)
         if entry.bucket not in self._buckets:
@@ -104,7 +104,7 @@ class Objects:
         return self._plan.tx.one("object_version", bucket=bucket, key=name[1], version=version)
 
     def close(self) -> None:
-        """Plan the new heads, their entries in the search index, and the totals of the buckets."""
+        """Plan the updates to the objects' current versions, the search index and the bucket totals."""
         plan = self._plan
         objects: Counter[str] = Counter()
         sizes: Counter[str] = Counter()

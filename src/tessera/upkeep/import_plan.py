@@ -36,16 +36,22 @@ _STATEMENTS: Final = (
 
 
 class LeftOut(Exception):
-    """An entry cannot be imported. The message is the reason."""
+    """Raised when an entry cannot be imported. The exception's message gives the reason."""
 
 
 class Conflict(LeftOut):
-    """An entry's id is already used by different data in this store, so nothing may be attached to it."""
+    """Raised when different data in this store already uses an entry's id.
+
+    Later entries that refer to that id must not be attached to the existing data.
+    """
 
 
 @dataclass(slots=True)
 class Relatives:
-    """The links to add to one task, and the increments of its counts of relatives."""
+    """Planned changes to one task: links to its parent and predecessor, and amounts to add to counters.
+
+    The counters track the task's children, dependencies and dependents.
+    """
 
     task_id: str
     parent_id: str | None = None
@@ -58,7 +64,7 @@ class Relatives:
 
 
 class Plan:
-    """The writes and the report of one transaction."""
+    """The writes that one import transaction will make, and its report of skipped entries and conflicts."""
 
     def __init__(self, tx: Transaction, caller: Caller, conflicts: list[str]) -> None:
         self.tx, self.caller = tx, caller
@@ -73,11 +79,14 @@ class Plan:
 
     @property
     def defers_links(self) -> bool:
-        """True if this transaction adds links that must be resolved when the import finishes."""
+        """True if this transaction adds task links that cannot be resolved until the import finishes."""
         return bool(self._rows["defer_link"])
 
     def queue(self, name: str) -> QueueRow:
-        """Return a queue by name, or raise if it does not exist or the caller may not import into it."""
+        """Return the named queue.
+
+        Raise an error if the queue does not exist or the caller may not import into it.
+        """
         queue = self._queues.get(name)
         if queue is None:
             raise NotFound(f"queue {name} does not exist: define it first")
@@ -87,12 +96,18 @@ class Plan:
         return queue
 
     def covered(self, names: list[str] | None) -> list[QueueRow]:
-        """Return the named queues (default: all) that exist and that the caller's API key covers."""
+        """Return the existing queues among `names` that the caller's API key may access.
+
+        None selects all queues.
+        """
         found = sorted(self._queues if names is None else self._queues.keys() & names)
         return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
 
     def add(self, statement: str, source: Struct | None = None, /, **values: object) -> None:
-        """Add a row for a statement. Parameters that are not among `values` are the fields of `source`."""
+        """Plan one row to write with the SQL statement named `statement`.
+
+        The statement's parameters are the fields of `source`, extended or overridden by `values`.
+        """
         fields = {} if source is None else asdict(source)
         self._rows[statement].append(SimpleNamespace(**fields | values))
 
@@ -105,11 +120,14 @@ class Plan:
         self.then(lambda: self.caller.record(self.tx, event, queue, **data))
 
     def relatives(self, task_id: str) -> Relatives:
-        """Return the changes to a task's relatives, for the caller to add to."""
+        """Return the planned changes to a task's relationships, as an object that the caller can modify."""
         return self._relatives.setdefault(task_id, Relatives(task_id))
 
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
-        """Give a task a dependency or an inherited child."""
+        """Make `other_id` a dependency of `task_id`, or an inherited child if `is_child` is 1.
+
+        An inherited child is a child that a requeued task took over from the task that it replaces.
+        """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)
         relatives.children += is_child
@@ -117,26 +135,32 @@ class Plan:
         self.relatives(other_id).dependents += 1
 
     def wait(self, task_id: str, is_child: int, number: int = 1) -> None:
-        """Add to the number of unfinished children or dependencies of a task."""
+        """Add `number` to a task's count of unfinished dependencies, or of children if `is_child` is 1."""
         relatives = self.relatives(task_id)
         relatives.pending_children += number * is_child
         relatives.pending_deps += number * (1 - is_child)
 
     def lose_link(self, task_id: str, other_id: str, reason: str) -> None:
-        """Report that a task was imported without its link to another."""
+        """Report that the task `task_id` was imported without its link to the task `other_id`."""
         self.passed_over[f"{task_id} -> {other_id}"] = reason
 
     def mark_incomplete(self, task_id: str, queue: int) -> None:
-        """Mark a task as missing an input, so that it cannot be requeued."""
+        """Record that a task is missing a child or dependency, so that the task cannot be requeued."""
         self._incomplete[task_id] = queue
 
     def count_removed(self, what: str, name: str, versions: int) -> None:
-        """Count versions that retention removed before the export, so that `verify` accepts the gap."""
+        """Record how many versions retention had removed before the export.
+
+        `verify` uses this count to accept the gap in the version numbers.
+        """
         if versions:
             self._removed[what, name] = self._removed.get((what, name), 0) + versions
 
     def write(self) -> None:
-        """Write the rows of each statement together, then run the steps."""
+        """Write the planned rows, in one batch per SQL statement.
+
+        Then run the steps that were added with `then`.
+        """
         self._rows["import_relatives"] = list(self._relatives.values())
         for (what, name), number in self._removed.items():
             self.add(

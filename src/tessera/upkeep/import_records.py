@@ -1,4 +1,4 @@
-"""Import versions of records, and the tombstones of dead tasks."""
+"""Import versions of records, including tombstones (records that describe dead tasks)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ class Records:
         self._latest: dict[tuple[str, str], RecordRow] = {}
 
     def take(self, entry: RecordEntry) -> bool:
-        """Plan the import of a version. Return False if the store has it already, or has removed it."""
+        """Plan the import of one version of a record.
+
+        Return False if the store already has that version, or had it until retention removed it.
+        """
         grants.require_store_scope(self._plan.caller)
         versions.reject_reserved_store(entry.store)
         name = entry.store, entry.key
@@ -57,7 +60,7 @@ class Records:
         return True
 
     def close(self) -> None:
-        """Plan the new heads and their entries in the search index."""
+        """Plan the updates to the imported records' current versions and to the search index."""
         plan = self._plan
         for (store, key), row in self._latest.items():
             if (read := self._read.get((store, key))) is None:
@@ -68,7 +71,10 @@ class Records:
 
 
 def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
-    """Plan a dead task's tombstone record. `words`, from the task's brief, make it searchable."""
+    """Plan the write of a tombstone: the record that warns agents about work similar to a dead task.
+
+    `words` are taken from the task's brief, and let searches find the record.
+    """
     row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
     plan.add("insert_record", row)
     plan.add("insert_record_head", row)

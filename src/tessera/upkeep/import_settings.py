@@ -1,6 +1,6 @@
 """Import queue-level data: instructions, timed pauses, schedules and the costs of removed tasks.
 
-Existing data is never overwritten. Differences from the export are reported.
+Existing data is never overwritten. If existing data differs from the export, the difference is reported.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Settings:
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
     def take(self, entry: Setting) -> bool:
-        """Plan the import of an entry. Return False if the store has it already."""
+        """Plan the import of an entry. Return False if the store already has the entry."""
         match entry:
             case InstructionsEntry():
                 return self._take_instructions(entry)
@@ -65,7 +65,7 @@ class Settings:
                 return self._take_cost(entry)
 
     def close(self) -> None:
-        """Plan the pauses of each queue together."""
+        """Plan the writes for the imported pauses, with one step per queue."""
         plan = self._plan
         for name, pauses in self._new_pauses.items():
             plan.then(

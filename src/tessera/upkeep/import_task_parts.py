@@ -1,4 +1,7 @@
-"""Import removed tasks, and the results, inputs, questions, notes, jobs and edits of live tasks."""
+"""Import the data that belongs to tasks: results, inputs, questions, notes, model jobs and edits.
+
+Also import the ids and receipts of tasks that retention removed.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +77,10 @@ class TaskParts:
         self._key_hashes = removed_tasks.taken_hashes(tx, hashes)
 
     def take(self, entry: TaskPart) -> bool:
-        """Plan the import of an entry. Return False if the store has it already, or has removed it."""
+        """Plan the import of an entry that belongs to a task.
+
+        Return False if the store already has the entry, or if retention has removed the task from the store.
+        """
         if isinstance(entry, NoteEntry) and entry.task_id is None:
             return self._note(entry, self._plan.queue(entry.queue).queue)
         leaves = self._tasks.removed.get(str(entry.task_id))
@@ -136,7 +142,10 @@ class TaskParts:
         return True
 
     def _has_receipts(self, entry: RemovedEntry) -> bool:
-        """Return True if the store has a removed task's receipts. Raise `LeftOut` if its id is taken."""
+        """Return True if the store already has the receipts of the removed task in `entry`.
+
+        Raise `LeftOut` if an unfinished or different task in the store has the same id.
+        """
         task_id = entry.task_id
         if task_id in self._removed_now:
             return True
@@ -241,7 +250,10 @@ class TaskParts:
         )
 
     def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
-        """Add a row that has an id of its own. Return False if the same task already has it."""
+        """Plan the import of a question, note or model job, whose id is `name`.
+
+        Return False if the store already has a row with that id for the same task.
+        """
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
         if (found := self._named.get((kind, name))) is not None:
             if found[0] != entry.task_id:
@@ -277,10 +289,11 @@ class TaskParts:
 
 
 def _answer(entry: QuestionEntry) -> str | None:
-    """Return the answer to store for a question.
+    """Return the answer to store for a question, or None if there is no answer to store.
 
-    JSON null means "no answer" for an open question and for a park, whose answer is stored as its input. For
-    any other question, null is a valid answer.
+    JSON null means "no answer" in two cases: the question is still open, or the question parked its task. In
+    the second case, the answer is stored as the task's input instead. For any other question, null is a valid
+    answer.
     """
     if entry.answered_at is None or entry.park is not None:
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)

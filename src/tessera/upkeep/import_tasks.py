@@ -1,7 +1,8 @@
-"""Import tasks with their relatives and unique keys.
+"""Import tasks, with their links to other tasks and their unique keys.
 
-A requeue can make a task depend on a newer one, which comes later in the export. Such a link is stored in
-`import_links` together with the task, and `import_finish.py` resolves it.
+A requeue can make a task depend on a newer task, which comes later in the export. Such a link cannot be
+created yet, so it is saved in the `import_links` table when the older task is imported. `import_finish.py`
+creates the link at the end of the import.
 """
 
 from __future__ import annotations
@@ -70,7 +71,10 @@ class ImportedTask(Struct, frozen=True):
 
 
 class Tasks:
-    """The importer for the tasks of one batch. It tracks which of them are stored, removed or new."""
+    """The importer for the tasks of one batch.
+
+    It tracks whether each task is already in the store, was removed by retention, or is new.
+    """
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, self._tx = plan, plan.tx
@@ -86,13 +90,17 @@ class Tasks:
         self._keys: dict[tuple[int, str], dict[str, object]] = {}
 
     def get(self, task_id: str | None) -> TaskRow | ImportedTask | None:
-        """Return a stored or newly planned task, or None if it is missing or its id is in conflict."""
+        """Return a task that is already stored or is planned for import.
+
+        Return None if there is no such task, or if the id belongs to different tasks in the store and in the
+        export.
+        """
         if task_id is None or task_id in self._plan.conflicts:
             return None
         return self.stored.get(task_id) or self.new.get(task_id)
 
     def take(self, entry: TaskEntry) -> bool:
-        """Plan the import of a task. Return False if the store has it already."""
+        """Plan the import of a task. Return False if the store already has the task."""
         plan, task_id = self._plan, entry.task_id
         queue = plan.queue(entry.queue)
         if self._is_known(entry):
@@ -141,7 +149,10 @@ class Tasks:
         return True
 
     def close(self) -> None:
-        """Plan what all new tasks need together: unique keys, resource groups, counts and events."""
+        """Plan the writes that are made once for the whole batch of new tasks.
+
+        These writes cover unique keys, resource groups, task counts and events.
+        """
         for _, row in sorted(self._keys.items()):
             self._plan.add("hold_unique_key", **row)
         unlimited = task_groups.unlimited(self._tx, self.new.values())
@@ -160,7 +171,10 @@ class Tasks:
             tx.event("imported", task.queue, task.task_id, key_id=self._plan.caller.key_id)
 
     def _is_known(self, entry: TaskEntry) -> bool:
-        """Return True if this task is or was in the store. Raise `Conflict` if another task has its id."""
+        """Return True if the store has this task, or had it until retention removed it.
+
+        Raise `Conflict` if a different task has the same id.
+        """
         created_at = instant(entry.created_at, "created_at")
         if leaves := self.removed.get(entry.task_id):
             if leaves[-1].kind != entry.kind or leaves[0].at < created_at:
@@ -210,7 +224,7 @@ class Tasks:
         )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:
-        """Return a task's state and wait reason in this store, where it has no lease."""
+        """Return the state and wait reason that a task gets when it is imported. Leases are not imported."""
         state = STATE_NUMBER[entry.state]
         if state in ENDED:
             return state, None
@@ -227,7 +241,10 @@ class Tasks:
         return WAITING, DEPENDENCIES if 0 in awaited else CHILDREN
 
     def _parent(self, entry: TaskEntry) -> TaskRow | ImportedTask | None:
-        """Return a task's parent, or None if the parent is missing or has continued without this child."""
+        """Return a task's parent, or None if the parent is missing.
+
+        Also return None if the task is unfinished but the parent is no longer waiting for it.
+        """
         parent = self.get(entry.parent_id)
         if parent is None or (STATE_NUMBER[entry.state] not in ENDED and parent.state != WAITING):
             return None
@@ -258,9 +275,10 @@ class Tasks:
                 plan.wait(task_id, is_child, other.state not in ENDED)
 
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
-        """Report a task's links to missing relatives. Return True if a requeue would need one of them.
+        """Report each link from a task to a related task that is missing from this store.
 
-        A repeated import reports them again, unless retention has since removed them from this store.
+        Return True if a missing task would be needed to requeue this task. A repeated import reports the same
+        links again, except for links to tasks that retention has since removed from this store.
         """
         inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
@@ -300,7 +318,10 @@ class Tasks:
             self._keys[row.queue, entry.unique_key] = dict(key, queue=row.queue, unique_before=before)
 
     def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
-        """Return True if a task can hold its unique key, and report any conflict over the key."""
+        """Return True if an imported task may own its unique key.
+
+        Report a conflict if two tasks both claim the key.
+        """
         if entry.unique_key is None or entry.unique_key_released:
             return False
         holder = self._holders.get((row.queue, entry.unique_key))
@@ -321,7 +342,10 @@ class Tasks:
 
 
 def _inputs(entry: TaskEntry) -> dict[str, int]:
-    """Map a task's dependencies to 0 and its inherited children to 1."""
+    """Return a dict keyed by task id, with the value 0 for each dependency and 1 for each inherited child.
+
+    An inherited child is a child that a requeued task took over from the task that it replaces.
+    """
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 
 
@@ -330,7 +354,7 @@ def _after_end(entry: TaskEntry) -> int | None:
 
 
 def _progress(entry: TaskEntry) -> dict[str, object] | None:
-    """Return the values of a task's progress row, or None if it has neither progress nor a checkpoint."""
+    """Return the values for a task's progress row, or None if there is no progress and no checkpoint."""
     checkpoint = optional_document(entry.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
     if not entry.progress and checkpoint is None:
         return None

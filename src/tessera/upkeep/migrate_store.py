@@ -26,10 +26,10 @@ from tessera.upkeep.verify import require_sound, verify
 def move(
     source: Source, target: Target, runtime: Runtime, *, unsound: bool, on_progress: ProgressCallback
 ) -> Moved:
-    """Copy the source to the target, compare the two, and verify the target.
+    """Copy the source store to the target store, compare the two stores, and verify the target.
 
-    Raises `Unavailable` if they differ or if verification fails (unless `unsound`). The partial target is
-    kept so that the next attempt can resume.
+    Raises `Unavailable` if the stores differ, or if verification fails and `unsound` is false. After a
+    failure, the partly written target is kept so that the next attempt can resume.
     """
     all_tables = tables()
     sizes = {table.name: source.count(table) for table in all_tables}
@@ -64,7 +64,7 @@ class _Progress:
         self._table = ""
 
     def start_table(self, table: Table) -> None:
-        """Start the next table."""
+        """Count the previous table as done, and start reporting progress for `table`."""
         self._rows_done += self._sizes.get(self._table, 0)
         self._table = table.name
         self.advance(0)

@@ -29,7 +29,7 @@ class Finding(Answer, frozen=True):
 class Verified(Answer, frozen=True):
     """The result of verifying a store.
 
-    `checks` has the totals of each check. `findings` lists the first few problems from each.
+    `checks` has the totals of each check. `findings` lists the first few problems that each check found.
     """
 
     ok: bool
@@ -61,7 +61,10 @@ class Epoch(Answer, frozen=True):
 
 
 class Restored(Answer, frozen=True):
-    """The result of restoring a backup. If a damaged store was replaced, `moved_aside` is its new path."""
+    """The result of restoring a backup.
+
+    If a damaged store was replaced, `moved_aside` is where it was moved to.
+    """
 
     store: str
     file: str
@@ -71,9 +74,9 @@ class Restored(Answer, frozen=True):
 
 
 class Moved(Answer, frozen=True):
-    """The result of migrating a store to another database, where it was compared row by row and verified.
+    """The result of migrating a store to another database. The copy was compared row by row and verified.
 
-    `resumed` is true if the migration continued an interrupted one.
+    `resumed` is true if this run continued an interrupted migration.
     """
 
     source: str
@@ -104,7 +107,7 @@ class FileFigures(Answer, frozen=True):
 
 
 class LateQueue(Answer, frozen=True):
-    """A queue's overdue leases and tasks, and how many seconds late the oldest is."""
+    """The numbers of expired leases and overdue tasks in a queue, and how many seconds late the oldest is."""
 
     expired_leases: int
     overdue_tasks: int
@@ -138,12 +141,12 @@ class Diagnosis(Answer, frozen=True):
 
 
 class ExportEntries(Model, frozen=True):
-    """A request for one page of an export.
+    """A request for one page of an export. Set `after` to the previous page's `next`.
 
-    `what` selects `tasks` (with all their data), `notes` about queues, or `records`. Format 2 adds fields and
-    entries to these. It also supports `queues`, `removed` tasks, their `costs`, `pauses`, `schedules`, and
-    the store's `feeds`, `buckets`, `objects` and `blobs` (hashes only: use `get_blob` for the content). Set
-    `after` to the previous page's `next`.
+    `what` selects the data. Format 1 supports `tasks` (with all their data), `notes` (about queues) and
+    `records`. Format 2 exports these in more detail. Format 2 also supports `queues`, `pauses`, `schedules`,
+    `feeds`, `buckets`, `objects`, `blobs`, `removed` (tasks that retention removed) and `costs` (of removed
+    tasks). `blobs` returns only hashes: use `get_blob` for the content.
     """
 
     what: Literal[
@@ -169,8 +172,8 @@ class ExportEntries(Model, frozen=True):
 class Exported(Answer, frozen=True):
     """A page of export entries, each with a `type`. `next` is the next page's cursor, or null at the end.
 
-    In format 2, `left_out` maps each item that could not be exported to the reason. On the first page of
-    `queues`, `not_exported` counts the data that an export of selected queues omits.
+    In format 2, `left_out` gives the reason for each item that could not be exported. `not_exported` counts
+    the data that an export of selected queues omits. It is set only on the first page of `queues`.
     """
 
     entries: list[Document]
@@ -182,9 +185,9 @@ class Exported(Answer, frozen=True):
 class ImportEntries(Model, frozen=True):
     """A request to import entries, in the order in which they were exported.
 
-    After the last entries, send a request with `finish` and no entries, and repeat it while the response has
-    `left` set. `finish` applies to `queues` (default: all). In `conflicts`, pass back the conflicts from
-    earlier responses.
+    After the last entries, send a request that sets `finish` and has no entries. Repeat that request until
+    `left` is false in the response. `finish` applies to the queues in `queues` (default: all). Set
+    `conflicts` to the conflicts that earlier responses listed.
     """
 
     entries: Annotated[list[Document], Meta(max_length=limits.PAGE_MAX)]
@@ -196,8 +199,9 @@ class ImportEntries(Model, frozen=True):
 class Imported(Answer, frozen=True):
     """The result of an import.
 
-    `known` counts the entries that were already present. `passed_over` maps each skipped entry to the reason.
-    `conflicts` lists the tasks, records, feeds and objects whose names are already used by different data.
+    `known` counts the entries that were already present. `passed_over` gives the reason for each skipped
+    entry. `conflicts` lists the tasks, records, feeds and objects whose names are already used by different
+    data.
     """
 
     imported: int

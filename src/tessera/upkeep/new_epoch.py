@@ -1,9 +1,10 @@
-"""Start a new epoch in a restored store, before it is used.
+"""Start a new epoch in a restored store: make its counters skip every number that was issued before.
 
-After a backup, the original store keeps issuing fencing tokens, cursors, event numbers and result numbers
-that the backup does not contain. To avoid reusing them, every counter jumps past the time of the restore in
-microseconds since 1970. No store issues a million numbers per second for years, so this exceeds every number
-issued before, even by an earlier restore of the same backup.
+After a backup is made, the original store keeps issuing fencing tokens, cursors, event numbers and result
+numbers. The restored store does not know these numbers, but must not reuse them. Every counter therefore
+jumps past the time of the restore, expressed in microseconds since 1970. That time grows by a million per
+second, and no store issues numbers that fast for years. The new value thus exceeds every number issued
+before, even after an earlier restore of the same backup.
 
 See docs/decisions/backup-and-moving.md#a-restore-starts-a-new-epoch
 """
@@ -26,11 +27,13 @@ from tessera.upkeep.rows import RestoreSizes
 
 
 def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: str) -> Epoch:
-    """Start a new epoch and record it in the event log.
+    """Invalidate everything that was issued before a restore, and record the restore in the event log.
 
-    Releases every lease without counting a failure, raises all counters to the epoch, expires unused
-    approvals, and revokes the API keys in `revoked` (a JSON array of the ids that the replaced store had
-    revoked). `at_least` is the highest number that the replaced store is known to have issued.
+    Raises all counters to the epoch, a number above any issued before. Also releases every lease without
+    counting a failure, expires unused approvals, and revokes the API keys in `revoked`.
+
+    `revoked` is a JSON array with the ids of the keys that were revoked in the replaced store. `at_least` is
+    the highest number that the replaced store is known to have issued.
     """
     numbers: Numbers = tx.one("numbers")
     sizes: RestoreSizes = tx.one("restore_sizes", revoked=revoked, now=tx.now)
@@ -70,7 +73,10 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
 
 
 def _end_leases(tx: Transaction, leased: list[TaskRow], epoch: int, running: dict[int, int]) -> None:
-    """Release every lease, because its holder may have submitted since the backup or may never return."""
+    """Release every lease in a restored store.
+
+    The worker that held a lease may have submitted its result after the backup was made, or may never return.
+    """
     if not leased:
         return
     assert all(task.state == LEASED for task in leased)

@@ -1,4 +1,4 @@
-"""Prefetches the reads of `reap`."""
+"""Hints that let the Cloudflare D1 backend fetch the data for the `reap` operation in advance."""
 
 from __future__ import annotations
 

@@ -18,10 +18,11 @@ from tessera.storage.port import Overdue, Transaction
 
 
 def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Reaped:
-    """Process expired leases, due retries, timed-out parks and due schedules in every queue.
+    """Process expired leases, due retries, due schedules and timed-out waits for input in every queue.
 
     Also delete abandoned uploads, finish indexing after an upgrade, and remove data past its retention
-    period. The work is done in small transactions before this one, so a crash loses nothing.
+    period. The work is committed in a series of small transactions, so a crash does not undo the progress
+    made.
     """
     grants.require_admin(caller)
     if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:

@@ -14,7 +14,7 @@ class ProblemRow(Row, frozen=True):
 
 
 class BriefToCheck(Row, frozen=True):
-    """A task and its brief as bytes. The brief is None if it is missing."""
+    """A task and its brief as bytes. `brief` is None if the store has no brief for the task."""
 
     serial: int
     task_id: str
@@ -23,7 +23,7 @@ class BriefToCheck(Row, frozen=True):
 
 
 class ResultToCheck(Row, frozen=True):
-    """A result's stored receipt and the values it was computed from."""
+    """A result's stored receipt, and the values from which the receipt was computed."""
 
     result: int
     serial: int
@@ -36,7 +36,7 @@ class ResultToCheck(Row, frozen=True):
 
 
 class EventToCheck(Row, frozen=True):
-    """An event, with the serial of its task if that task exists."""
+    """An event to verify. `serial` is the row id of the event's task, or None if there is no such task."""
 
     seq: int
     at: int
@@ -79,7 +79,7 @@ class RestoredAt(Row, frozen=True):
 
 
 class Late(Row, frozen=True):
-    """A queue's overdue leases and tasks, and when the oldest became due."""
+    """The numbers of expired leases and overdue tasks in a queue. `since` is when the oldest became due."""
 
     queue: str
     expired_leases: int
@@ -122,7 +122,7 @@ class ExportedResult(Row, frozen=True):
 
 
 class ExportedInput(Row, frozen=True):
-    """The input that resumed a parked task."""
+    """The human input that resumed a parked (waiting) task."""
 
     serial: int
     park: int
@@ -185,7 +185,10 @@ class ExportedRecord(RecordRow, frozen=True):
 
 
 class TaskDetails(Row, frozen=True):
-    """A task's relatives, park schema, unique key and progress, joined from other tables."""
+    """The data about a task that is stored in other tables.
+
+    It covers related tasks, the schema of the awaited input, the unique key and the progress.
+    """
 
     serial: int
     parent_id: str | None
@@ -204,7 +207,11 @@ class TaskDetails(Row, frozen=True):
 
 
 class ExportedLink(Row, frozen=True):
-    """A task's dependency (role 0), inherited child (1), or own child or successor in another queue (2)."""
+    """A link from the task `serial` to the task `other`.
+
+    `role` is 0 if `other` is a dependency, and 1 if `other` is a child inherited through a requeue. `role` is
+    2 if `other` is a child or successor in a queue that is not being exported.
+    """
 
     serial: int
     role: int
@@ -232,7 +239,7 @@ class ExportedEdit(Row, frozen=True):
 
 
 class ExportedLeaf(Row, frozen=True):
-    """A receipt of a removed task. `is_last` is 1 for the task's last one."""
+    """A receipt of a removed task. `is_last` is 1 for the task's last receipt."""
 
     leaf: int
     task: bytes
@@ -250,7 +257,10 @@ class LeafKey(Row, frozen=True):
 
 
 class ExportedTombstone(Row, frozen=True):
-    """A tombstone, and its text in the index of dead ends."""
+    """The record that warns agents about work similar to a dead task.
+
+    `text` is its text in the search index.
+    """
 
     task_id: str
     value: str
@@ -285,7 +295,11 @@ class NotExported(Row, frozen=True):
 
 
 class StoredPart(Row, frozen=True):
-    """A stored result, question, note, job, input or edit. `detail` is its receipt or modification time."""
+    """A result, question, note, model job, input or edit that the store already has.
+
+    `detail` is the receipt of a result, the time at which a question was answered, or the time at which a
+    model job was last updated.
+    """
 
     type: str
     name: str
@@ -304,7 +318,10 @@ class StoredVersion(Row, frozen=True):
 
 
 class PendingLink(Row, frozen=True):
-    """A link from an imported task to a dependency or inherited child that followed later in the export."""
+    """A link between two tasks that is created when the import finishes.
+
+    The link has to wait because its target, a dependency or inherited child, comes later in the export.
+    """
 
     serial: int
     task_id: str
@@ -315,7 +332,7 @@ class PendingLink(Row, frozen=True):
 
 
 class ExportedItem(Row, frozen=True):
-    """An item of a feed, with the feed's name and head."""
+    """An item of a feed. `name` is the feed's name, and `head` is the feed's latest cursor."""
 
     feed: int
     name: str

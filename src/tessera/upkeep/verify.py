@@ -33,10 +33,10 @@ Problem = tuple[str, str]  # the affected item, and a description of what is wro
 def verify(
     tx: Transaction, runtime: Runtime, on_progress: ProgressCallback, roots: Sequence[str] = ()
 ) -> Verified:
-    """Run every integrity check on one snapshot. Nothing is repaired.
+    """Run every integrity check on one snapshot of the store. Nothing is repaired.
 
-    The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check. `roots` are saved signed roots that
-    the receipts of removed tasks must still match.
+    The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check. `roots` are signed roots that were
+    saved earlier. The Merkle tree of removed tasks' receipts must still match each root.
     """
     report = _Report(tx, on_progress)
     report.check("pages", 1, _check_database(tx))
@@ -64,7 +64,7 @@ def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
 
 
 def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> None:
-    """Run all checks other than the database engine's own."""
+    """Run every check except the database engine's built-in integrity check."""
     sizes: Sizes = tx.one("sizes_to_check")
     restores: list[RestoredAt] = tx.all("restores", restored=EVENT_NUMBER["store_restored"])
     audit = Audit(sizes.events_removed, {restore.seq: restore.last_seq for restore in restores})
@@ -93,7 +93,10 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
 
 
 def _check_database(tx: Transaction) -> Iterator[Problem]:
-    """Yield the problems that the database engine's own check finds, or the error that aborted it."""
+    """Yield the problems that the database engine's built-in integrity check finds.
+
+    If an error aborts the check, yield that error as a problem.
+    """
     try:
         messages = [row.value for row in tx.all("pages_wrong")]
     except Exception as error:
@@ -127,7 +130,7 @@ class _Report:
         self._on_progress(name, size, size)
 
     def query(self, name: str, size: int, *statements: str, **params: object) -> None:
-        """Record the problems that the SQL statements of one check find."""
+        """Run the SQL statements of one check, and record the problems that they find."""
         for statement in statements:
             self.check(name, size, _query_problems(self._tx, statement, **params))
 
@@ -136,7 +139,10 @@ class _Report:
         self._on_progress(self._current[0], looked_at, self._current[1])
 
     def add_problem(self, name: str, item: str, description: str) -> None:
-        """Count a problem, and keep it as a finding unless the check already has the maximum."""
+        """Count a problem.
+
+        Also list it as a finding, unless its check has reached the maximum number of findings.
+        """
         previous = self.checks.get(name, Check(name, 0, 0))
         self.checks[name] = Check(name, previous.looked_at, previous.wrong + 1)
         if previous.wrong < FINDINGS_PER_CHECK_MAX:
@@ -151,9 +157,9 @@ def _query_problems(tx: Transaction, name: str, **params: object) -> Iterable[Pr
 def _pages(
     tx: Transaction, report: _Report, name: str, key: str, limit: int, first: object = -(1 << 63)
 ) -> Iterator[list[Any]]:
-    """Yield each page of a statement that is paginated by `key`, and report progress.
+    """Run the SQL statement `name` page by page, yielding each page of rows and reporting progress.
 
-    `first` must sort before all keys.
+    `key` is the column that orders the rows. `first` must sort before every value in that column.
     """
     after, seen = first, 0
     while rows := tx.all(name, after=after, limit=limit):
@@ -185,7 +191,11 @@ def _check_receipts(tx: Transaction, report: _Report, audit: Audit) -> Iterator[
 
 
 def _check_receipt(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> Iterator[Problem]:
-    """Check one result's receipt. If retention removed the output, the receipt must be in the signed tree."""
+    """Check one result's receipt.
+
+    If retention removed the result's output, the receipt cannot be recomputed. It must then be in the signed
+    Merkle tree of receipts.
+    """
     item = f"result {result_id(row.result)}"
     if row.task_id is None:
         yield item, "belongs to a task that does not exist"
@@ -200,7 +210,10 @@ def _check_receipt(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> 
 
 
 def _compute_receipt(row: ResultToCheck, task_id: str) -> str:
-    """Recompute a result's receipt, or return a placeholder if its output or error is not valid text."""
+    """Recompute a result's receipt.
+
+    Return a placeholder if the result's output or error is not valid text.
+    """
     try:
         error = None if row.error is None else row.error.decode()
         return receipt_hash(task_id, row.fencing_token, bool(row.ok), row.output.decode(), error)
@@ -246,7 +259,10 @@ def _check_events(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Pr
 
 
 def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
-    """Find dead tasks without a tombstone, and tombstones that belong to no dead task, live or removed."""
+    """Check that every dead task has a tombstone (the record that warns agents about similar work).
+
+    Also check that every tombstone belongs to a dead task. That task may have been removed by retention.
+    """
     rows: list[ProblemRow] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
     removed = removed_tasks.of_tasks(tx, {row.thing.partition(" ")[2] for row in rows})
     for row in rows:

@@ -44,7 +44,7 @@ class Unreadable(Exception):
 
 
 def add_points(first: Point, second: Point) -> Point:
-    """Return the sum of two points on the curve."""
+    """Return the sum of two points on the Ed25519 curve."""
     a = (first[1] - first[0]) * (second[1] - second[0]) % PRIME
     b = (first[1] + first[0]) * (second[1] + second[0]) % PRIME
     c, d = 2 * first[3] * second[3] * CURVE % PRIME, 2 * first[2] * second[2] % PRIME
@@ -183,7 +183,10 @@ def main(args: argparse.Namespace) -> Iterator[str]:
 
 
 def check_results(result: Any, task: str, receipts: set[str | None]) -> str:
-    """Recompute the receipt of each saved result and check that it is in the proof. Return a summary line."""
+    """Recompute the receipt of each saved result, and check that the proof contains that receipt.
+
+    Returns a summary line.
+    """
     result = result.get("results", result) if isinstance(result, dict) else result
     results = result if isinstance(result, list) else [result]
     for saved in results:
