@@ -51,8 +51,9 @@ class ParkedTasks(Struct, frozen=True):
 
 
 class ParkedTask(Struct, frozen=True):
-    """A parked task, with its earlier inputs, its input schema, and the name of the API key that parked
-    it.
+    """A parked task, with its earlier inputs and its input schema.
+
+    `parked_by` is the name of the API key that parked the task.
     """
 
     view: TaskView
