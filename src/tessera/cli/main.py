@@ -83,9 +83,9 @@ COMMANDS: Final[Headings] = {
     "Server and access": {
         "serve": ("service.serve", "Start the HTTP API and the web UI."),
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
-        "mcp": ("mcp.commands", "Give an agent worker tools over MCP."),
+        "mcp": ("mcp.commands", "Let an agent claim and submit tasks over MCP."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "approvals": ("access.keys", "Approve an API key for tasks with public side effects."),
+        "approvals": ("access.keys", "Approve an API key for tasks that act outside your systems."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
