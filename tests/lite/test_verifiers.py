@@ -205,7 +205,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
         (0, {"agent_id": "agt_9"}, "its agent_id is not the one in row 1"),
         (2, {"task_id": "t_9"}, "its task_id is not the one in row 3"),
         (0, {"idempotency_sha256": "twice"}, "its idempotency_sha256 is not the one in row 1"),
-        (0, {"fencing_token": 7}, "its token or lease differs from row 1"),
+        (0, {"fencing_token": 7}, "token or lease duration does not match log row 1"),
         (0, {"proof": {**listed[0]["proof"], "sequence_number": 9}}, "row 9 is missing"),
         (0, {"proof": {**listed[0]["proof"], "running_hash": "AA=="}}, "its running_hash differs from row 1"),
         (0, {"proof": {**listed[0]["proof"], **listed[2]["proof"]}}, "row 3 is not its message"),

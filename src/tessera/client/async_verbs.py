@@ -40,8 +40,8 @@ class AsyncVerbs:
     async def define_queue(self, name: str, **settings: Unpack[QueueSettings]) -> models.QueueConfig:
         """Create a queue, or update the given settings of an existing one.
 
-        Omitted settings keep their current value, or get their default in a new queue. Live leases keep their
-        hard deadline. Requires admin permission.
+        Omitted settings keep their current value, or get their default in a new queue. Changing
+        `lease_seconds` does not affect the maximum duration of existing leases. Requires admin permission.
 
         Args:
             name: The queue's name.
@@ -53,10 +53,11 @@ class AsyncVerbs:
                     600.
                 max_attempts: The number of failures after which a task is dead (dead-lettered), from 1 to 20.
                     Default: 3.
-                backoff_base_seconds: The longest delay before the first retry, doubled after each further
-                    failure. Up to 30 days. Default: 30.
+                backoff_base_seconds: The longest delay before the first retry. This bound doubles after each
+                    further failure. Up to 30 days. Default: 30.
                 backoff_cap_seconds: The longest delay before any retry. Up to 30 days. Default: 900.
-                weight: The queue's share of claims that name several queues, from 1 to 1,000. Default: 1.
+                weight: The queue's relative share when a worker claims from several queues, from 1 to 1,000.
+                    Default: 1.
                 paused: If True, no tasks can be claimed. Default: False.
 
         Returns:
@@ -140,7 +141,7 @@ class AsyncVerbs:
             **fields: Any of the following.
                 queue: The name of an existing queue.
                 kind: The type of work. Workers choose tasks and handlers by kind.
-                brief: The task's input: a dict of up to 1 MiB as JSON.
+                brief: The task's input: a dict of up to 1 MiB when encoded as JSON.
                 title: A label for task lists. Derived from the brief by default.
                 priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
                 effect_class: What the task may change: "read" (default), "write-internal", "write-repo" or
@@ -150,7 +151,8 @@ class AsyncVerbs:
                 depends_on: The ids of up to 100 tasks that must end before this one starts.
                 delay_seconds: How long to wait before the task can be claimed, up to 30 days.
                 cancel_after_seconds: Cancel the task if it has not ended after this long. Default: never.
-                unique_key: A deduplication key. While another task in the queue holds it, no task is created.
+                unique_key: A deduplication key. No task is created while another task in the queue holds the
+                    same key.
                 unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"
                     (default).
                 unique_seconds: How long the task keeps its `unique_key` after it succeeds.
@@ -176,7 +178,7 @@ class AsyncVerbs:
 
         Args:
             tasks: One dict per task, with the fields of `enqueue`. A task can depend on an earlier task in
-                the batch that has a `task_id`.
+                the batch, if the earlier task has an explicit `task_id`.
 
         Returns:
             The task ids, in the order given.
@@ -219,7 +221,7 @@ class AsyncVerbs:
     ) -> models.Tasks:
         """List one page of tasks, oldest first.
 
-        A page may be shorter than `limit` if its briefs are large.
+        A page may have fewer than `limit` tasks if their briefs (inputs) are large.
 
         Args:
             queue: Only tasks in this queue.
@@ -243,7 +245,7 @@ class AsyncVerbs:
             task_id: The task's id.
 
         Returns:
-            The results, oldest first. The last result of a done task has its `output`.
+            The results, oldest first. If the task is done, the last result holds the task's `output`.
 
         Raises:
             NotFound: The task does not exist.
@@ -303,15 +305,15 @@ class AsyncVerbs:
         return await self._call("cancel", task_id=task_id, reason=reason)
 
     async def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
-        """Run a dead task again, as a successor that takes its place in the workflow.
+        """Retry a dead task by creating a successor: a new task that replaces the dead one in its workflow.
 
-        A warning is logged for each parent or dependent that no longer waits, and if a child or dependency of
-        the successor has failed too. Requires admin permission.
+        A warning is logged for each parent or dependent task that no longer waits for the result. A warning
+        is also logged if a child or dependency of the successor has failed too. Requires admin permission.
 
         Args:
             task_id: The dead task's id.
-            downstream: Also requeue the parents and dependents that died without its result.
-            from_scratch: Do not inherit its children, resume inputs or checkpoint.
+            downstream: Also requeue the parent and dependent tasks that died for lack of this task's result.
+            from_scratch: Start the successor without the dead task's children, resume inputs and checkpoint.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -319,7 +321,7 @@ class AsyncVerbs:
         Raises:
             NotFound: The task does not exist.
             InvalidState: The task is not dead, another task holds its unique key, or retention has removed an
-                input that it needs.
+                input that the task needs.
         """
         options = _only_set(downstream=downstream, from_scratch=from_scratch)
         successor = await self._call("requeue", task_id=task_id, **options)
@@ -347,9 +349,10 @@ class AsyncVerbs:
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
-            idempotency_key: Makes the request safe to repeat: the same key returns the same lease while it is
-                live.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the request safe to repeat: the same key returns the same lease until that
+                lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
 
@@ -392,9 +395,10 @@ class AsyncVerbs:
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
-            idempotency_key: Makes the request safe to repeat: the same key returns the same lease while it is
-                live.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the request safe to repeat: the same key returns the same lease until that
+                lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
 
@@ -434,9 +438,10 @@ class AsyncVerbs:
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
-            idempotency_key: Makes the request safe to repeat: the same key returns those of its leases that
-                are still live.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the request safe to repeat: the same key returns the leases from the first
+                request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
 
@@ -477,9 +482,10 @@ class AsyncVerbs:
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
-            idempotency_key: Makes the request safe to repeat: the same key returns those of its leases that
-                are still live.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the request safe to repeat: the same key returns the leases from the first
+                request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
 
@@ -511,18 +517,19 @@ class AsyncVerbs:
         checkpoint: Any = None,
         renew: bool = False,
     ) -> models.Lease:
-        """Extend a lease, up to its hard deadline, and optionally report progress.
+        """Extend a lease and optionally report progress.
 
-        Call this at least every `lease.heartbeat_seconds`.
+        Call this at least every `lease.heartbeat_seconds`. A lease cannot be extended past its hard deadline,
+        which is set by the queue's `lease_seconds`.
 
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
             progress: A one-line status, shown in task lists.
             fraction: The completed share of the work, from 0 to 1.
-            checkpoint: Any JSON value of up to 64 KiB from which the next attempt can resume.
-            renew: Replace the lease with one that has a new hard deadline and a new fencing token, for work
-                that takes longer than the queue's `lease_seconds`. Use the new token from then on.
+            checkpoint: State from which the next attempt can resume: any JSON value of up to 64 KiB.
+            renew: Give the lease a new hard deadline, for work that takes longer than the queue's
+                `lease_seconds`. The renewed lease has a new fencing token, which you must use from then on.
 
         Returns:
             The lease with its new `expires_at`.
@@ -552,15 +559,15 @@ class AsyncVerbs:
     ) -> models.Receipt:
         """Submit a task's result and end the lease.
 
-        A successful result completes the task. After a failure the task is retried with backoff, or is dead
-        once it reaches the queue's `max_attempts`.
+        A successful result completes the task. After a failure, the task is retried with backoff. Once the
+        task has failed `max_attempts` times (a queue setting), it is dead and is not retried.
 
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
             output: Any JSON value of up to 1 MiB.
-            idempotency_key: A unique key for this result, conventionally "TASK_ID:FENCING_TOKEN". Repeating
-                it returns the first receipt and stores nothing.
+            idempotency_key: A unique key for this result, conventionally "TASK_ID:FENCING_TOKEN". Submitting
+                again with the same key returns the first receipt and stores nothing.
             ok: False if the attempt failed.
             error: What went wrong, up to 8 KiB.
 
@@ -604,8 +611,8 @@ class AsyncVerbs:
     ) -> list[str]:
         """Split a leased task into child tasks and end the lease.
 
-        The task waits until every child has ended. It can then be claimed again, with the children's outputs
-        in `lease.children`.
+        The task waits until every child has ended. The task can then be claimed again, with the children's
+        outputs in `lease.children`.
 
         Args:
             task_id: The leased task's id.
@@ -640,7 +647,8 @@ class AsyncVerbs:
     ) -> models.TaskView:
         """End a lease and let the task wait for input, without counting a failure.
 
-        Provide the input with `resume` or `answer`. The next lease has it in `lease.inputs`.
+        Provide the input with `resume` or `answer`. The next worker to claim the task finds the input in
+        `lease.inputs`.
 
         Args:
             task_id: The leased task's id.
@@ -669,20 +677,20 @@ class AsyncVerbs:
     async def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
         """Provide the input that a parked task is waiting for, and make the task ready.
 
-        The API key that parked the task cannot resume it, unless it is an admin key.
+        A task cannot be resumed with the API key that parked it, unless that key is an admin key.
 
         Args:
             task_id: The parked task's id.
             input: Any JSON value.
-            park: The task's `parks` count when you read the question. Prevents answering a later question by
-                mistake.
+            park: The task's `parks` value (how often it has been parked) at the time you read the question.
+                Pass this to avoid answering a later question by mistake.
 
         Returns:
             The resumed task.
 
         Raises:
             NotFound: The task does not exist.
-            InvalidState: The task is not parked, or `park` is not its current park.
+            InvalidState: The task is not parked, or `park` differs from the task's current `parks` value.
             InvalidRequest: The input does not satisfy the task's `input_schema`.
         """
         return await self._call("resume", task_id=task_id, input=input, park=park)
@@ -690,7 +698,7 @@ class AsyncVerbs:
     async def read_lease(
         self, task_id: str, fencing_token: int, part: str, first: int = 0, length: int = 4096
     ) -> models.LeaseText:
-        """Read a byte range of one part of a live lease, as JSON text.
+        """Read part of an active lease's data, such as the brief, in chunks of JSON text.
 
         Args:
             task_id: The leased task's id.
@@ -728,8 +736,8 @@ class AsyncVerbs:
             delay_seconds: How long to wait before the task can be claimed again.
             pause_seconds: Also keep tasks that use the same resources from starting for this long, for
                 example after a provider's rate limit error.
-            resource: Pause only this resource. Defaults to the task's resources, or to its kind if it has
-                none.
+            resource: Pause only this resource. By default, all of the task's resources are paused. If the
+                task uses no resources, tasks of the same kind are paused instead.
 
         Returns:
             The released task.
@@ -747,12 +755,12 @@ class AsyncVerbs:
         )
 
     async def reap(self) -> int:
-        """Process all overdue work: expired leases, due retries, timed-out parks and due schedules.
+        """Process everything that is due: expired leases, retries, timeouts of parked tasks, and schedules.
 
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            The number of expired leases, retries and parks that were processed.
+            The number of expired leases, retries and timed-out parked tasks that were processed.
         """
         return (await self._call("reap")).reaped
 
@@ -787,7 +795,7 @@ class AsyncVerbs:
     ) -> models.Job:
         """Record a model job's status, usage or cost. Omitted values are unchanged.
 
-        Marking a job as cancelled while its lease is live fails the attempt.
+        If a job is marked as cancelled while its lease is still active, the attempt at the task fails.
 
         Args:
             job_id: The id given to `register_job`.
@@ -829,7 +837,8 @@ class AsyncVerbs:
             recount: Also count the task rows and compare them with the stored counters. This is slower.
 
         Returns:
-            The counts by queue name in `queues`. With `recount`, `agree` is True if both counts match.
+            The counts by queue name in `queues`. With `recount`, `agree` is True if the recount matches the
+            stored counters.
         """
         return await self._call("counts", recount=recount)
 
@@ -883,7 +892,10 @@ class AsyncVerbs:
         return with_values(await self._transport.call(operation, strict_json(fields)))
 
     async def _all_pages(self, operation: str) -> list[Any]:
-        """Fetch every page of a list operation, whose response field has the operation's name."""
+        """Fetch every page of a list operation and return all the items.
+
+        The response must hold its items in a field named after the operation, such as `queues`.
+        """
         page = await self._call(operation, limit=limits.PAGE_MAX)
         items = getattr(page, operation)
         while page.next is not None:
@@ -903,8 +915,8 @@ class AsyncVerbs:
                 cron: A five-field cron expression. For example, "0 3 * * 1" is Mondays at 03:00.
                 timezone: The time zone of `cron`, such as "Europe/Berlin". Default: "UTC".
                 every_seconds: A fixed interval, aligned to the Unix epoch.
-                missed: Which runs to make up after a time in which no service or worker was running: "none",
-                    "last" (default) or "all" (at most 100).
+                missed: Which missed runs to enqueue after downtime, when no service or worker was running:
+                    "none", "last" (default) or "all" (at most 100).
                 overlap: What to do if the previous task has not ended: "wait" for it (default), "skip" this
                     run, "cancel" the previous task, or "allow" both.
                 paused: If True, no tasks are enqueued.
@@ -979,7 +991,7 @@ class AsyncVerbs:
 
         Returns:
             The new task's id. If `overlap` is "skip" and the previous task has not ended, nothing is enqueued
-            and that task's id is returned.
+            and the previous task's id is returned.
 
         Raises:
             NotFound: The schedule does not exist.
@@ -1017,8 +1029,8 @@ class AsyncVerbs:
         Args:
             queue: The queue's name.
             kind: Limit only tasks of this kind. Cannot be combined with `resource`.
-            resource: Limit only tasks that use this resource. "account:*" limits each resource that starts
-                with "account:" separately.
+            resource: Limit only tasks that use this resource. A pattern such as "account:*" gives each
+                matching resource its own separate limit.
             at_once: The maximum number of tasks leased concurrently.
             per_minute: The maximum number of tasks started in any minute.
 
@@ -1044,8 +1056,8 @@ class AsyncVerbs:
             after: The `next` cursor of the previous page.
 
         Returns:
-            The `limits`, the usage of the queue, its kinds and its resources in `used`, the number of ready
-            tasks that are `held_back`, and the `next` cursor.
+            The `limits` and the `next` cursor. `used` has the current usage of the queue, its task kinds and
+            its resources. `held_back` is the number of ready tasks that are kept from starting.
 
         Raises:
             NotFound: The queue does not exist.
@@ -1131,9 +1143,10 @@ class AsyncVerbs:
     async def note(
         self, text: str, task_id: str | None = None, *, queue: str | None = None, worker: str | None = None
     ) -> models.Note:
-        """Add a note to a task, even one that has ended, or to a queue.
+        """Add a note to a task or a queue. The task may already have ended.
 
-        Later leases of the task, or of any task in the queue, include the note in their handover.
+        Workers that later claim the task receive the note in their lease's `handover`. A note on a queue is
+        included for every task in that queue.
 
         Args:
             text: The note, up to 8 KiB.
@@ -1229,8 +1242,9 @@ class AsyncVerbs:
         limit: int = 100,
         after: str | None = None,
     ) -> models.Questions:
-        """List one page of questions with their answers, oldest first. Includes the questions of parked
-        tasks.
+        """List one page of questions with their answers, oldest first.
+
+        The questions of parked tasks are included.
 
         Args:
             task_id: Only questions about this task.
@@ -1250,9 +1264,9 @@ class AsyncVerbs:
         )
 
     async def answer(self, question_id: str, answer: Any, *, worker: str | None = None) -> models.Question:
-        """Answer a question. If a task is parked on the question, the task resumes.
+        """Answer a question. If a parked task is waiting for this answer, the task resumes.
 
-        The API key that asked cannot answer, unless it is an admin key.
+        A question cannot be answered with the API key that asked it, unless that key is an admin key.
 
         Args:
             question_id: The question's id.
@@ -1296,7 +1310,7 @@ class AsyncVerbs:
             queue: The queue's name.
 
         Returns:
-            The instructions for all kinds first, then those for individual kinds.
+            The instructions that apply to every task, followed by the instructions for specific task kinds.
 
         Raises:
             NotFound: The queue does not exist.
@@ -1312,7 +1326,8 @@ class AsyncVerbs:
                 name: A label for the key.
                 queues: The queues that the key can access. Default: `["*"]` (all).
                 kinds: The task kinds that the key can access. Default: `["*"]` (all).
-                effect_classes: The effect classes that the key holds. Default: `["read"]`.
+                effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
+                    `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
                     claims). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
@@ -1323,8 +1338,8 @@ class AsyncVerbs:
             The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.
 
         Raises:
-            ScopeDenied: The key includes "public" and the approval is missing, used, expired or for another
-                grant.
+            ScopeDenied: The "public" effect class was requested, but the approval is missing, already used,
+                expired or issued for different permissions.
             NotFound: The workspace does not exist.
 
         Example:
@@ -1341,7 +1356,8 @@ class AsyncVerbs:
             **grant: The permissions of the key, as they will be passed to `issue_key`.
                 queues: The queues that the key can access. Default: `["*"]` (all).
                 kinds: The task kinds that the key can access. Default: `["*"]` (all).
-                effect_classes: The effect classes that the key holds. Default: `["read"]`.
+                effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
+                    `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
                     claims). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
@@ -1396,7 +1412,7 @@ class AsyncVerbs:
         """Write the next version of a record (compare-and-swap). Earlier versions are kept.
 
         Args:
-            store: The record store's name. It is created on the first write.
+            store: The record store's name. The record store is created on the first write.
             key: The record's key.
             value: Any JSON value of up to 1 MiB.
             expected_version: The record's current version, or None if the record must not exist yet.
@@ -1406,7 +1422,7 @@ class AsyncVerbs:
 
         Raises:
             VersionConflict: The current version is not `expected_version`. The error's
-                `extra["current_version"]` has the actual one.
+                `extra["current_version"]` holds the current version.
 
         Example:
             record = await store.put_record("settings", "mail", {"batch": 10})
@@ -1527,7 +1543,7 @@ class AsyncVerbs:
         """Append an item to a feed.
 
         Args:
-            feed: The feed's name. It is created with its first item.
+            feed: The feed's name. The feed is created when its first item is published.
             payload: Any JSON value.
 
         Returns:
@@ -1552,12 +1568,14 @@ class AsyncVerbs:
         return await self._call("poll_feed", feed=feed, after=after, limit=limit, wait=wait_seconds)
 
     async def put_blob(self, data: bytes | BinaryIO, *, for_object: bool = False) -> str:
-        """Store up to 16 MiB under the content's SHA-256. Storing the same bytes again changes nothing.
+        """Store up to 16 MiB as a blob, identified by its SHA-256.
+
+        Storing the same bytes again changes nothing.
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: Set by imports to mark the bytes as an object's content, so that retention removes
-                them with the last version that uses them.
+            for_object: Mark the blob as the content of an object. Retention then removes the blob together
+                with the last object version that uses it. Used when importing an export.
 
         Returns:
             The SHA-256 in hex, which identifies the blob.
@@ -1677,7 +1695,7 @@ class AsyncVerbs:
         Raises:
             NotFound: The bucket does not exist.
             VersionConflict: The current version is not `expected_version`. The error's
-                `extra["current_version"]` has the actual one.
+                `extra["current_version"]` holds the current version.
         """
         return await self._put(
             "put_object",
@@ -1839,7 +1857,7 @@ class AsyncVerbs:
             role_id: An id that starts with "role_".
             name: The display name.
             topic_id: The log topic that receives the role's claims. Defaults to a new topic in the store's
-                own log, and cannot be changed later.
+                own log. A role's topic cannot be changed later.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
             accounts: The accounts whose messages in the topic are valid.
 
@@ -1946,19 +1964,22 @@ class AsyncVerbs:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Compete for the next task in a workspace's queue. The order of messages in the log picks the
-        winner.
+        """Try to claim the next task in a workspace's queue.
+
+        The claim is published to an ordered log. If several agents claim the same task, the order of their
+        messages in the log decides who gets it.
 
         Args:
             queue_id: The queue's name.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The roles to claim in. Defaults to all of the agent's roles.
-            lease_seconds: The duration of the lease. Defaults to the role's setting, then to the queue's.
+            role_ids: The roles in which the agent acts. Defaults to all of the agent's roles.
+            lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
+                setting if the role has none.
 
         Returns:
-            `Claimed` with the lease and the proof of the win, `NoTasks`, or `Rejected` with a reason. Each
-            has a `status`.
+            `Claimed` with the lease and proof that this claim won, `NoTasks`, or `Rejected` with a reason.
+            Each has a `status`.
         """
         return await self._call(
             "claim_next",
@@ -1977,18 +1998,22 @@ class AsyncVerbs:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Compete for a specific task in a workspace. The order of messages in the log picks the winner.
+        """Try to claim a specific task in a workspace.
+
+        The claim is published to an ordered log. If several agents claim the same task, the order of their
+        messages in the log decides who gets it.
 
         Args:
             task_id: The task's id.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The roles to claim in. Defaults to all of the agent's roles.
-            lease_seconds: The duration of the lease. Defaults to the role's setting, then to the queue's.
+            role_ids: The roles in which the agent acts. Defaults to all of the agent's roles.
+            lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
+                setting if the role has none.
 
         Returns:
-            `Claimed` with the lease and the proof of the win, `Missed` if the task went to another agent, or
-            `Rejected` with a reason. Each has a `status`.
+            `Claimed` with the lease and proof that this claim won, `Missed` if the task went to another
+            agent, or `Rejected` with a reason. Each has a `status`.
 
         Raises:
             NotFound: The task does not exist.
@@ -2046,7 +2071,9 @@ class AsyncVerbs:
         after: str | None = None,
         task_id: str | None = None,
     ) -> models.Claims:
-        """List one page of lite claims, both won and lost, oldest first.
+        """List one page of lite claims (claims decided by an ordered log), oldest first.
+
+        Both successful and unsuccessful claims are listed.
 
         Args:
             workspace_id: Only claims in this workspace.
@@ -2075,7 +2102,9 @@ class AsyncVerbs:
     async def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of a role's topic in the ordered log, in the format of a mirror node.
+        """Read one page of messages from the log topic that receives a role's claims.
+
+        The messages have the format that a Hedera mirror node returns.
 
         Args:
             role_id: The role's id.
@@ -2094,7 +2123,7 @@ class AsyncVerbs:
         )
 
     async def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret with which a workspace's ids are concealed in the ordered log.
+        """Get the secret that is used to conceal a workspace's ids in the log of lite claims.
 
         Args:
             workspace_id: The workspace's id.
@@ -2111,12 +2140,12 @@ class AsyncVerbs:
         return found.secret
 
     async def recover_claims(self) -> models.Recovered:
-        """Finish lite claims that were interrupted at least a minute ago.
+        """Finish lite claims (claims decided by an ordered log) that were interrupted at least a minute ago.
 
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            The numbers of claims that are now `claimed`, `missed` or `void`, and of proofs `verified`.
+            How many claims are now `claimed`, `missed` or `void`, and how many proofs were `verified`.
         """
         return await self._call("recover_claims")
 
@@ -2126,7 +2155,7 @@ class AsyncVerbs:
         """Search the text of records and objects ("nouns"), in any language.
 
         Args:
-            query: The words to search for. There are no operators.
+            query: The words to search for. Search operators are not supported.
             store: Search only this record store.
             bucket: Search only this bucket. With both `store` and `bucket`, both are searched.
             limit: The maximum number of matches, up to 100.
@@ -2221,7 +2250,8 @@ class AsyncVerbs:
                 state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
                 kind: Only tasks of this kind.
                 effect_class: Only tasks of this effect class.
-                worker: Only tasks that this worker holds or last submitted a result for.
+                worker: Only tasks that this worker has leased now, or whose last result this worker
+                    submitted.
                 error: Text that the last error contains, ignoring case.
                 text: Words that occur in the brief, output, error or notes.
                 cause: The `cause` of a group returned by `failures`.
@@ -2293,20 +2323,24 @@ class AsyncVerbs:
         from_scratch: bool = False,
         progress: Callable[[int], object] | None = None,
     ) -> models.Requeued:
-        """Requeue any number of dead or cancelled tasks, in any order, 200 per transaction.
+        """Retry any number of dead or cancelled tasks, by creating a successor (a new task) for each.
 
-        Requires admin permission.
+        The ids can be in any order. Each transaction handles up to 200 tasks. Requires admin permission.
 
         Args:
             task_ids: The tasks' ids.
-            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
-            downstream: Also requeue the parents and dependents that died without their results.
-            from_scratch: Do not inherit the named tasks' children, resume inputs or checkpoints.
+            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
+                calls.
+            downstream: Also requeue the parent and dependent tasks that died for lack of these tasks'
+                results.
+            from_scratch: Restart the tasks in `task_ids` without their children, resume inputs and
+                checkpoints.
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
-            The successors' ids by the old ids in `requeued`, the reason for each skipped task in
-            `passed_over`, the `change_id`, and `warnings` about tasks that still lack a result.
+            A summary with the `change_id`. `requeued` maps each old task id to its successor's id.
+            `passed_over` gives the reason for each skipped task. `warnings` reports tasks that still lack a
+            result that they need.
         """
         from tessera.triage.bulk_requeue import BulkRequeue
 
@@ -2327,7 +2361,8 @@ class AsyncVerbs:
         Args:
             task_ids: The tasks' ids.
             reason: Why the tasks are cancelled.
-            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
+                calls.
             unstarted: Skip tasks that have ever been claimed.
 
         Returns:
@@ -2359,7 +2394,8 @@ class AsyncVerbs:
         Args:
             task_ids: The tasks' ids.
             dismissed: False removes the mark.
-            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
+                calls.
 
         Returns:
             The changed ids in `dismissed`, the reason for each skipped task in `passed_over`, and the
@@ -2402,7 +2438,8 @@ class AsyncVerbs:
             delay_seconds: Seconds from now until the tasks can be claimed. 0 removes the delay.
             cancel_after_seconds: Seconds from now until the tasks are cancelled. 0 means never.
             undo: Instead of editing, revert the edits of the change with this id.
-            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
+                calls.
 
         Returns:
             The `edited` ids, the reason for each skipped task in `passed_over`, and the `change_id` for
@@ -2438,8 +2475,8 @@ class AsyncVerbs:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The successors' ids by the old ids in `requeued`, and the `cancelled`, `dismissed` and `edited`
-            ids.
+            The ids of the `cancelled`, `dismissed` and `edited` tasks. `requeued` maps the id of each
+            requeued task to the id of the new task that replaced it.
         """
         part = await self._call("change", change_id=change_id)
         requeued, cancelled, dismissed = (part.requeued, part.cancelled, part.dismissed)
@@ -2462,15 +2499,16 @@ class AsyncVerbs:
     async def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        This cancels the change's successors that have not been claimed, requeues the tasks that it cancelled,
-        and reverts its dismissals and edits. It uses several transactions.
+        New tasks that the change created by requeuing are cancelled, unless they have been claimed. Tasks
+        that the change cancelled are requeued. Dismissals and edits are reverted. The undo uses several
+        transactions.
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored` (unedited) tasks, and
-            the reason for each skipped task in `passed_over`.
+            The `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored` (edits reverted)
+            tasks, and the reason for each skipped task in `passed_over`.
         """
         done = await self.change(change_id)
         cancellation = await self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)
@@ -2492,10 +2530,10 @@ class AsyncVerbs:
         )
 
     async def workers(self) -> list[models.WorkerView]:
-        """List the workers that hold a task or had a lease expire within the last hour.
+        """List the workers that hold a lease now, and the workers whose lease expired within the last hour.
 
         Returns:
-            The workers, sorted by name, with the tasks that they hold and since when.
+            The workers, sorted by name, each with its leased tasks and the time at which each was claimed.
         """
         page = await self.workers_page()
         found = page.workers
@@ -2505,7 +2543,9 @@ class AsyncVerbs:
         return list(found)
 
     async def workers_page(self, beyond: str | None = None) -> models.Workers:
-        """List up to 1,000 workers that hold a task or had a lease expire within the last hour.
+        """List one page of up to 1,000 workers.
+
+        A worker is listed if it holds a lease now, or if one of its leases expired within the last hour.
 
         Args:
             beyond: The `next` cursor of the previous page.
@@ -2518,7 +2558,7 @@ class AsyncVerbs:
     async def costs(
         self, queue: str | None = None, since: str | None = None, until: str | None = None
     ) -> models.Costs:
-        """Sum the cost of model jobs.
+        """Sum the cost of model jobs (recorded LLM calls).
 
         Args:
             queue: Only jobs in this queue.
@@ -2539,13 +2579,14 @@ class AsyncVerbs:
     async def set_retention(self, what: str, name: str, days: float | None) -> models.Term:
         """Set how long one type of data is kept. Requires admin permission.
 
-        Older data is permanently removed from then on. Call `expired` first to see how much that is.
+        Older data is permanently removed from then on. Call `expired` first to see how much would be removed.
 
         Args:
-            what: The type of data: a queue's "tasks", "outputs" or "events", a feed's "items", or the
-                superseded versions of a store's "records" or a bucket's "objects".
-            name: The queue, feed, store or bucket. "*" applies to each one that has no retention period of
-                its own.
+            what: The type of data. For a queue: "tasks", "outputs" or "events". For a feed: "items". For a
+                record store: "records". For a bucket: "objects". Only superseded versions of records and
+                objects are removed.
+            name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
+                retention period of their own.
             days: The retention period, or None to keep the data forever.
 
         Returns:
@@ -2553,7 +2594,7 @@ class AsyncVerbs:
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
-            InvalidState: The queue belongs to a workspace, whose tasks are always kept.
+            InvalidState: The queue belongs to a workspace. A workspace's tasks are always kept.
         """
         return await self._call("set_retention", what=what, name=name, days=days)
 
@@ -2561,8 +2602,8 @@ class AsyncVerbs:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            Each retention period with the number of items it has removed, and the signed root hash of the
-            receipts of removed tasks.
+            Each retention period, with the number of items that it has removed. Also the signed root hash of
+            the Merkle tree that holds the receipts of removed tasks.
         """
         return await self._call("retention")
 
@@ -2572,10 +2613,11 @@ class AsyncVerbs:
         Requires admin permission.
 
         Args:
-            what: The type of data: a queue's "tasks", "outputs" or "events", a feed's "items", or the
-                superseded versions of a store's "records" or a bucket's "objects".
-            name: The queue, feed, store or bucket. "*" applies to each one that has no retention period of
-                its own.
+            what: The type of data. For a queue: "tasks", "outputs" or "events". For a feed: "items". For a
+                record store: "records". For a bucket: "objects". Only superseded versions of records and
+                objects are removed.
+            name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
+                retention period of their own.
             days: The retention period to preview.
 
         Returns:
@@ -2583,12 +2625,14 @@ class AsyncVerbs:
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
-            InvalidState: The queue belongs to a workspace, whose tasks are always kept.
+            InvalidState: The queue belongs to a workspace. A workspace's tasks are always kept.
         """
         return await self._call("expired", what=what, name=name, days=days)
 
     async def remove_expired(self) -> int:
-        """Remove all data past its retention period now, instead of gradually. Requires admin permission.
+        """Immediately remove all data that is past its retention period.
+
+        Without this call, such data is removed gradually. Requires admin permission.
 
         Returns:
             The number of items removed.
@@ -2603,10 +2647,13 @@ class AsyncVerbs:
     async def removed_task(self, task_id: str, size: int | None = None) -> models.RemovedTaskView:
         """Get the receipts of a task that retention has removed, with a proof for each.
 
+        The receipts of removed tasks are kept in a Merkle tree whose root hash is signed. A proof shows that
+        its receipt is in that tree.
+
         Args:
             task_id: The removed task's id.
-            size: Prove against the earlier signed root that covered this many receipts. Defaults to the
-                current root.
+            size: Build the proofs for an earlier root: the one signed when the tree held this many receipts.
+                Defaults to the current root.
 
         Returns:
             The receipts with their inclusion proofs, the signed root and the public key.
@@ -2636,7 +2683,8 @@ class AsyncVerbs:
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: 2 is complete. 1 omits everything that readers of format 1 would reject.
+            format: The version of the export format. Format 2 includes all data. Format 1 omits whatever a
+                program that reads only format 1 would reject.
 
         Returns:
             The `entries` as JSON values, and the `next` cursor, which is None on the last page.
@@ -2658,15 +2706,14 @@ class AsyncVerbs:
         queues: Iterable[str] | None = None,
         conflicts: Iterable[str] = (),
     ) -> models.Imported:
-        """Import a batch of export entries in one transaction. Most callers should use `import_lines`
-        instead.
+        """Import a batch of export entries in one transaction.
 
-        Requires admin permission.
+        Most callers should use `import_lines` instead. Requires admin permission.
 
         Args:
             entries: Up to 1,000 entries, in export order.
-            finish: Complete the import. Send this with no entries after the last batch, and repeat it while
-                the response's `left` is True.
+            finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
+                that call while the response's `left` is True.
             queues: The queues that `finish` applies to. Defaults to all.
             conflicts: The `conflicts` returned by earlier calls.
 

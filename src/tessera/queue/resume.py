@@ -25,7 +25,7 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
     task = resumable_task(tx, caller, request.task_id)
     if request.park is not None and request.park != task.parks:
         raise InvalidState(
-            f"the input is for park {request.park}, but the task's current park is {task.parks}"
+            f"park: expected {task.parks} (the number of times the task was parked), got {request.park}"
         )
     resumption = stored_questions.resumption(tx, runtime, task, document)
     view = tasks.view(tx, caller, resumption.after)

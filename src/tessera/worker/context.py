@@ -37,9 +37,9 @@ class Context:
             return {"words": words}
     """
 
-    def __init__(self, store: Tessera, held: HeldLease) -> None:
+    def __init__(self, store: Tessera, holding: HeldLease) -> None:
         self._store = store
-        self._held = held
+        self._held = holding
         self._loop = asyncio.get_running_loop()
         self._lost = False
         self._stopping = False

@@ -168,7 +168,7 @@ function compare(claim, found, won, secret) {
     throw new Failed(`${name}: row ${number} is not its message, or is not a valid claim`);
   }
   if (logged.fencing_token !== claim.fencing_token || logged.lease_seconds !== claim.lease_seconds) {
-    throw new Failed(`${name}: its token or lease differs from row ${number}`);
+    throw new Failed(`${name}: the claim's fencing token or lease duration does not match log row ${number}`);
   }
   const wins = won.get(contest(logged))?.claim.claim_id === claim.claim_id;
   if (wins !== (claim.state === "claimed") && claim.state !== "void") {

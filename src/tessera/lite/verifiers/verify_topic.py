@@ -186,7 +186,7 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
     if logged is None or logged["claim_id"] != claim["claim_id"]:
         raise Failed(f"{name}: row {number} is not its message, or is not a valid claim")
     if logged["fencing_token"] != claim["fencing_token"] or logged["lease_seconds"] != claim["lease_seconds"]:
-        raise Failed(f"{name}: its token or lease differs from row {number}")
+        raise Failed(f"{name}: the claim's fencing token or lease duration does not match log row {number}")
     best = won.get((logged["task"], logged["fencing_token"]))
     wins = best is not None and best[1]["claim_id"] == claim["claim_id"]
     if wins != (claim["state"] == "claimed") and claim["state"] != "void":
