@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class NodeRole(Row, frozen=True):
-    """The node that holds a role, such as sending alerts, and when its lease expires."""
+    """The node that currently performs a duty, such as sending alerts. Its turn ends at `expires_at`."""
 
     holder: str
     expires_at: int
@@ -72,9 +72,9 @@ class UnalertedQuestion(Row, frozen=True):
 
 
 class ClosedQuestion(Row, frozen=True):
-    """An open alert about a question that no longer needs an answer.
+    """A question that no longer needs an answer, although its alert is still open.
 
-    `state` is the state of the asking task.
+    `state` is the state of the task that the question is about.
     """
 
     alert_id: str
@@ -94,7 +94,7 @@ class TaskDied(Row, frozen=True):
 
 
 class HandledAlertTask(Row, frozen=True):
-    """A dead task that an open alert lists, and that has since been dismissed or requeued.
+    """A dead task that has been dismissed or requeued, but is still listed in an open alert.
 
     `cancel_reason` is set if the task was dismissed.
     """

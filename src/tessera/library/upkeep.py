@@ -23,12 +23,12 @@ class Keeper(Protocol):
         """Write a verified copy of the store."""
 
     def make_topic(self) -> models.MadeTopic:
-        """Create a topic on the Hedera network, to receive and order one role's lite claims."""
+        """Create a Hedera topic, a message log that puts the lite claims for one role in order."""
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> models.TopicsVerified:
-        """Replay each topic of lite claims from its first message, and check the stored claims against it."""
+        """Replay each topic (a log of lite claims) from the start, and compare it with the stored claims."""
 
     def new_epoch(self) -> models.Epoch:
         """Invalidate all outstanding leases and fencing tokens."""
@@ -150,14 +150,14 @@ class MaintenanceMethods:
         return imported(self, lines, tell)
 
     def make_topic(self) -> str:
-        """Create a topic on the Hedera network, to receive and order one role's lite claims.
+        """Create a Hedera topic, a message log that puts the lite claims for one role in order.
 
         Returns:
             The topic's id, to pass to `define_role`.
 
         Raises:
-            InvalidRequest: The store is a remote service, or it orders claims in its own log instead of on
-                Hedera. The store's own log creates topics automatically.
+            InvalidRequest: The store is a remote service, or it uses its own log instead of Hedera. The
+                store's own log creates topics automatically.
             ScopeDenied: The store was opened with an API key.
         """
         return self._keeper().make_topic().topic_id
@@ -169,9 +169,10 @@ class MaintenanceMethods:
         mirror: str | None = None,
         tell: ProgressCallback = ignore_progress,
     ) -> models.TopicsVerified:
-        """Check the stored lite claims against the ordered log that decided them.
+        """Check that the stored lite claims agree with the claim log.
 
-        This replays the log, recomputes its hashes and works out again which claim won each task.
+        Each lite claim is a message in a log (a topic), and the order of the messages decides who gets a
+        task. This method replays the log, recomputes its hashes and works out the winners again.
 
         Args:
             topic_id: Check only this topic.

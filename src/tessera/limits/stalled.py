@@ -28,8 +28,8 @@ ACTIVITY: Final = frozenset(
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
     """Return the time at which a queue became idle, or None if no task is claimable.
 
-    Idle means that the queue has a claimable task but receives no heartbeat. The queue counts as stalled once
-    both the returned time and the queue's last `ACTIVITY` event are old enough.
+    A queue is idle while a task is claimable and no worker sends a heartbeat. Being idle for long enough
+    makes a queue stalled, unless it had a recent `ACTIVITY` event, such as a claim.
     """
     since = _claimable_since(tx, queue, health)
     return None if since is None else max(since, _last_heartbeat(tx, queue, health))

@@ -78,7 +78,10 @@ class Commitments:
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """Derive the id of a role's topic in the local log, from 48 bits of the keyed hash of `role_id`."""
+        """Return the topic id for a role in the local log.
+
+        The id is built from 48 bits of the keyed hash of `role_id`.
+        """
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 
 

@@ -1,4 +1,8 @@
-"""Verify pending proofs against the messages in the log."""
+"""Verify pending proofs against the log.
+
+A proof records where a claim's message is in the log. It is pending until the message has been read back and
+checked.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ log = logging.getLogger("tessera.lite")
 
 
 class PendingProofs(Struct, frozen=True):
-    """A topic's pending proofs, and the last verified position before them."""
+    """A topic's unverified proofs. `start` is the last verified log position, where checking resumes."""
 
     proofs: list[PendingProof]
     start: VerifiedPlace | None
@@ -41,7 +45,7 @@ class ProofsAfter(Struct, frozen=True):
 
 
 class VerifiedProof(Struct, frozen=True):
-    """A claim whose proof matches the log, with its message's consensus time."""
+    """A claim whose proof matches the log. `consensus_timestamp` is the time that the log gave the claim."""
 
     claim_id: str
     consensus_timestamp: str

@@ -1,7 +1,8 @@
-"""Build JSON Schemas for MCP tools. The schemas are kept small, because every byte costs the model tokens.
+"""Build JSON Schemas for MCP tools. The schemas are kept small, because the model reads them as tokens.
 
 Optional arguments are not declared nullable, although null is accepted. Output fields are declared nullable
-where null can occur. Schemas that have not been through `shortened` allow no additional properties.
+where null can occur. Schemas forbid additional properties, except for output schemas that `shortened`
+returns.
 """
 
 from __future__ import annotations

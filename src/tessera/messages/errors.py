@@ -36,7 +36,7 @@ class AmbiguousAgent(TesseraError):
 
 
 class Unattributed(TesseraError):
-    """The agent behind a message's address cannot be determined."""
+    """It is unclear which agent a message's address refers to, for example because two agents shared it."""
 
     code, status, title, definite = "unattributed", 409, "Unattributed address", True
 

@@ -1,11 +1,11 @@
-"""Determining which agent an old name refers to, in version 1 records of sent messages.
+"""Work out which agent an old name refers to in a version 1 message record.
 
-Before ids existed, an agent was known by its legacy identity, `<host>.<identity>`. Migration made that name
-the agent's id. If a retired and an active agent shared the name, the active agent kept it and the retired
-agent got a new id.
+Before ids existed, an agent was known by the name `<host>.<identity>`, its legacy identity. Migration made
+that name the agent's id. If a retired and an active agent shared the name, the active agent kept it and the
+retired agent got a new id.
 
-In a version 1 record, a shared name can therefore mean either agent. The name can be resolved only where it
-stands for the agent that owns the record.
+In a version 1 record, a shared name can therefore mean either agent. Sometimes the record's location settles
+it: in an agent's own sent ledger, the sender must be that agent. Otherwise the agent is unknown.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
 
 
 class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
-    """The contents of `agent-id-migration.json`, an alternative record of names that agents shared."""
+    """The contents of `agent-id-migration.json`. Like `Collisions`, it lists names that agents shared."""
 
     schema: Literal["st2.agent-id-migration.v1"]
     migrated_at_ms: int
@@ -87,9 +87,10 @@ class Party:
 
 
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
-    """Determine which agent is meant by `value`, the sender or recipient field of a message record.
+    """Work out which agent `value` refers to. `value` is the sender or recipient in a message record.
 
-    If the field stands for the agent that owns the record, pass that agent's id as `owner`. Otherwise pass
+    `owner` is used only if several agents once shared that name. Pass an agent's id if the record's location
+    identifies the agent: for example, the sender in an agent's own sent ledger is that agent. Otherwise pass
     None.
     """
     kind = kind if isinstance(kind, str) else "agent"
@@ -99,7 +100,7 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
 
 
 def read(root: Directory) -> Contested:
-    """Return the new ids of agents that had to give up a shared name, keyed by that name.
+    """Map each name that agents once shared to the new ids of the agents that gave it up.
 
     The ids are read from `legacy-id-collisions.json` and `agent-id-migration.json`. A missing file counts as
     empty. An unreadable or invalid file raises `LedgerDamaged`.

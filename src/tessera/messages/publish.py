@@ -113,7 +113,10 @@ def record_row(publication: Publication) -> None:
 
 
 def link_node(publication: Publication) -> None:
-    """Write the commit node that links the message to the previous newest node (step 8 of a send)."""
+    """Add the message to the ledger's chain of sent messages (step 8 of a send).
+
+    This writes a commit node, a file that points to the message and to the previous node.
+    """
     node = next_node(publication.index, publication.record)
     _ensure_file(
         publication.ledger.made(COMMITS),
@@ -136,7 +139,7 @@ def commit_head(publication: Publication) -> None:
 
 
 def publish_receipt(publication: Publication) -> None:
-    """Write the file that maps the idempotency key, if any, to the message (step 9 of a send)."""
+    """If the message has an idempotency key, record which message used it (step 9 of a send)."""
     if publication.record.idempotency_key is not None:
         name = receipt_name(publication.record) + SUFFIX
         receipt = as_receipt(publication.record)

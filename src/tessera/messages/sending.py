@@ -219,10 +219,10 @@ def _unused_filename(locked: Sender, boxes: Boxes) -> str:
 
 
 def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> str | None:
-    """Return the original filename if this message is a duplicate, or None.
+    """If this message was already sent, return the original's filename. Otherwise return None.
 
-    A message with an idempotency key can duplicate any earlier message. A message without a key is compared
-    only with `recovered`, the interrupted message that was just completed.
+    If the message has an idempotency key, the original is looked up by that key. Without a key, the only
+    possible original is `recovered`: a send that was interrupted earlier and has just been completed.
     """
     if record.idempotency_key is None:
         return recovered.filename if recovered and _same_operation(locked, recovered, record) else None

@@ -59,8 +59,8 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
 def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     """Plan the cancellation of unfinished tasks and their descendants.
 
-    If one task in `rows` is a descendant of another, it is cancelled as a descendant and is left out of
-    `roots`.
+    If `rows` contains both a task and its descendant, only the ancestor goes into the plan's `roots`. The
+    descendant is cancelled along with it.
     """
     under = {row.serial: tx.all("unfinished_under", serial=row.serial) for row in rows}
     below = {task.serial for descendants in under.values() for task in descendants}

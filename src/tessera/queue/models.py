@@ -167,7 +167,10 @@ class AskLimits(Model, frozen=True):
 
 
 class InUse(Answer, frozen=True):
-    """The current usage, limits and pause of a kind or resource, or of the whole queue if both are null."""
+    """The current usage, limits and pause for one task kind or one resource.
+
+    If `kind` and `resource` are both null, the values are for the whole queue.
+    """
 
     kind: str | None
     resource: str | None
@@ -279,10 +282,8 @@ class EnqueuedBatch(Answer, frozen=True):
 class EnqueuedBatchElsewise(EnqueuedBatch, frozen=True):
     """The response when some tasks of a batch already exist with different briefs.
 
-    The existing briefs are kept.
-
-    `other_briefs` lists the zero-based indexes of those tasks. Over HTTP the list is sent as a header, not in
-    the body.
+    `other_briefs` lists the zero-based indexes of those tasks. They keep their existing briefs. Over HTTP the
+    list is sent as a header, not in the body.
     """
 
     other_briefs: list[int]
@@ -545,9 +546,10 @@ class LeaseText(Answer, frozen=True):
 class Release(Model, frozen=True):
     """A request to give up a lease without counting a failure.
 
-    The task can be claimed again after `delay_seconds`. For `pause_seconds`, no task that uses `resource` can
-    start. Without `resource`, the pause applies to the task's shared resources. If the task has no shared
-    resources, the pause applies to the task's kind.
+    The task can be claimed again after `delay_seconds`.
+
+    `pause_seconds` also keeps the tasks that use `resource` from starting for that long. Without `resource`,
+    the pause applies to the task's shared resources. If the task has none, it applies to the task's kind.
     """
 
     task_id: KnownId
@@ -677,7 +679,10 @@ class Cancel(Model, frozen=True):
 
 
 class Reaped(Answer, frozen=True):
-    """The number of expired leases, due retries and timed-out waits for input that were processed."""
+    """The number of overdue items that were processed.
+
+    An item is an expired lease, a retry that became due, or a parked task whose wait timed out.
+    """
 
     reaped: int
 
@@ -825,7 +830,8 @@ class Events(Answer, frozen=True):
 class Details(Model, frozen=True):
     """The content of a workspace task.
 
-    An agent sees the content only after the agent has won the task and the proof of that claim is stored.
+    An agent sees the content only after its claim wins the task and the claim's proof is stored. The proof is
+    the claim's position in the log.
     """
 
     title: Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]

@@ -24,9 +24,9 @@ def capabilities_text(capabilities: Iterable[str]) -> str:
 
 
 def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, int], list[RequirementRow]]:
-    """Return the identifying number of each requirement in `wanted`.
+    """Look up or assign a number for each requirement in `wanted`.
 
-    Also return rows to insert for the new requirements.
+    Return `(numbers, rows)`. `rows` holds the new requirements, which the caller must insert.
     """
     numbers: dict[Wanted, int] = {}
     missing: list[RequirementRow] = []
@@ -45,10 +45,10 @@ def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, in
 def inherited(
     tx: Transaction, parent: TaskRow, children: list[NewTask]
 ) -> tuple[list[NewTask], list[RequirementRow]]:
-    """Return the children with the same required role and capabilities as their parent.
+    """Give the children the same required role and capabilities as their parent.
 
-    Requirements are stored per queue, so a child in another queue may need a new requirement row. Also return
-    the rows to insert.
+    Return `(children, rows)`. `rows` holds new requirements, which the caller must insert. Requirements are
+    stored per queue, so a child in another queue may need a new one.
     """
     if parent.requirement is None:
         return children, []

@@ -52,8 +52,8 @@ def holders_of(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[in
 def holds_key(holder: KeyHolder, now: int) -> bool:
     """Return True if a task still holds its unique key.
 
-    `unique_until` decides whether the task holds the key until the task is claimed or until it ends. A task
-    that succeeds keeps the key for another `unique_seconds`.
+    Depending on `unique_until`, the key is freed either when the task is claimed or when it ends. In the
+    second case, a task that succeeds keeps the key for another `unique_seconds`.
     """
     if holder.after_end is None:
         return holder.attempts == 0 and holder.state not in ENDED
@@ -94,10 +94,10 @@ class Inheritance:
         self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Give the replacement task `new` the unique key of the tasks that it replaces, if they had one.
+        """Return the task `new` with the unique key of the tasks that it replaces, if they had one.
 
-        `lineage` lists the serials (row numbers) of the replaced tasks. Pass them to `load` first. Raise
-        `InvalidState` if another task holds the key.
+        `lineage` lists the serials (row numbers) of the replaced tasks. Call `load` with those serials first.
+        Raises `InvalidState` if another task holds the key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:
@@ -132,12 +132,12 @@ class Move(Struct, frozen=True):
 
 
 def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
-    """Plan to move the unique keys of tasks that change queue.
+    """Plan how unique keys follow their tasks to another queue. Return `(moves, conflicts)`.
 
-    `moving` contains the tasks' rows after the change.
+    The rows in `moving` already name the new queue.
 
-    A task cannot move if another task holds the same key in the new queue. Also return these conflicts, as a
-    mapping from the id of the blocked task to the id of the key's holder.
+    A task cannot move if another task holds the same key in the new queue. `conflicts` maps the blocked
+    task's id to that other task's id.
     """
     by_serial = {task.serial: task for task in moving}
     keys: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(by_serial))) if moving else []

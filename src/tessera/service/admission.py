@@ -49,7 +49,10 @@ class QueueEntry(Struct, eq=False):
 
 
 class AdmissionQueue:
-    """A fair queue for claims that limits how many claims run at a time and how many requests may wait."""
+    """A fair queue in which claims wait for their turn to run.
+
+    It limits how many claims run at a time and how many requests may wait.
+    """
 
     def __init__(
         self,

@@ -48,9 +48,10 @@ class Route(Struct, frozen=True):
         return ", ".join([*sorted([*self.targets, *heads]), "OPTIONS"])
 
     def target(self, method: str, fields: dict[str, str]) -> Target | None:
-        """Return the operation for a method, or None. HEAD is treated as GET.
+        """Return the operation for an HTTP method, or None. HEAD is treated as GET.
 
-        Flags that select an operation are removed from `fields`.
+        If the method has several operations, a flag in the query string (`fields`) chooses one. Such flags
+        are removed from `fields`.
         """
         targets = self.targets.get("GET" if method == "HEAD" else method)
         if targets is None:

@@ -64,7 +64,7 @@ class Pending:
 
 
 class PendingTransaction(ABC):
-    """A base class for the `Transaction` methods that only buffer side effects in a `Pending` object."""
+    """A base class for transactions. Its methods buffer side effects in a `Pending` object."""
 
     __slots__ = ("_after", "_counts", "_events", "_ready", "overdue_processed", "passed_over", "wrote")
 
@@ -120,17 +120,17 @@ class PendingTransaction(ABC):
 class RemoteTransaction(PendingTransaction):
     """A transaction on PostgreSQL or D1.
 
-    Unlike on SQLite, the time at which a queue next has work due is not cached, because other nodes can
-    change that time.
+    The SQLite engine caches each queue's next deadline, such as a lease expiry. These engines cannot, because
+    other nodes may change the deadline.
     """
 
     __slots__ = ()
 
     def alarm(self, queue: int, at: int) -> None:
-        """Do nothing, because remote engines do not cache when a queue next has work due."""
+        """Do nothing, because remote engines do not cache a queue's next deadline."""
 
     nothing_due_before = alarm
 
     def quiet(self, queue: int) -> bool:
-        """Return True only if `skip_overdue` was called for this queue."""
+        """Return True if this operation skips the queue's overdue work (see `skip_overdue`)."""
         return queue in self.passed_over

@@ -1,8 +1,8 @@
-"""Bulk changes: requeue, cancel or dismiss many tasks under one change id, which can be used for an undo.
+"""Requeue, cancel or dismiss many tasks at once. Each bulk change gets an id, which is used to undo it.
 
 A change may span any number of transactions. Every event that the change writes contains the change id. The
-id encodes the time of the first transaction, which tells an undo where to start searching the event log. An
-undo therefore needs no record other than the event log.
+id encodes the time of the first transaction, so an undo knows where to start searching the event log. Nothing
+else needs to be stored.
 
 Why: docs/decisions/leases-and-claims.md#bulk-changes-are-recorded-in-the-event-log
 """
@@ -202,7 +202,7 @@ def _may_cancel(caller: Caller, row: TaskRow) -> None:
 
 
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:
-    """Find the tasks that have started, and return a message for each that says so, keyed by task id.
+    """Find the tasks that have started. Map each task's id to a reason, such as "a worker has claimed it".
 
     A requeued parent task can have children before the parent itself is claimed. Such a parent counts as
     started as soon as one of its children is claimed.

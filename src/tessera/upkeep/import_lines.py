@@ -101,7 +101,7 @@ class _Import:
         self._passed_over: dict[str, str] = {}
 
     def take(self, line: Line) -> list[Line]:
-        """Process one line of the export, and return the entries from that line that belong in the batch."""
+        """Process one line of the export, and return the entries to add to the batch."""
         kind = line.get("type")
         if kind == "queue":
             return self._queue(line)

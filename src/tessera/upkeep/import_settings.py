@@ -22,7 +22,7 @@ from tessera.upkeep.import_plan import LeftOut, Plan, day, instant, instant_or_n
 
 
 class Settings:
-    """The importer for the queue-level entries of one batch."""
+    """Imports the instructions, pauses, schedules and costs in one batch of entries."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, tx = plan, plan.tx

@@ -89,8 +89,8 @@ def revoke(store: Tessera, emit: Any, key_id: str) -> None:
 def approvals() -> None:
     """Approve API keys with the `public` effect class.
 
-    An effect class describes the side effects that a task may have. An approval is a single-use permission to
-    issue one such key.
+    An effect class describes the side effects that a task may have. To issue a key with the `public` class,
+    you need an approval. Each approval works once.
 
     \b
     Example:

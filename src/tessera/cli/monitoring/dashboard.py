@@ -52,7 +52,11 @@ class Status(Struct, frozen=True):
 
 
 class Row(Struct, frozen=True):
-    """A dashboard row: its cells, and the queue, task, question or session that keyboard shortcuts act on."""
+    """A dashboard row.
+
+    Besides its cells, it names the queue, task, question or session that it shows. Keyboard shortcuts act on
+    that item.
+    """
 
     id: str  # stays the same across refreshes
     cells: tuple[str, ...]

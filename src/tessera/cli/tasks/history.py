@@ -84,7 +84,7 @@ class HistoryReader:
     def _lineage(self) -> list[models.TaskView]:
         """Return this task and all tasks linked to it by requeues, oldest first.
 
-        These are the tasks that this task replaced, and the tasks that replaced this task.
+        A requeue replaces a task with a new one. This follows the chain in both directions.
         """
         tasks = [self._store.task(self._task_id)]
         with suppress(NotFound, Forbidden):  # removed by retention, or in a queue that the key cannot read
@@ -131,8 +131,7 @@ class HistoryReader:
     def _events(self, tasks: list[models.TaskView]) -> Iterator[Entry]:
         """Yield history entries for `tasks` from the event log.
 
-        The scan continues where the previous call stopped. It ends at the time when any of the tasks last
-        changed.
+        The scan continues where the previous call stopped. It ends at the latest `updated_at` of the tasks.
         """
         task_ids, until = {task.task_id for task in tasks}, max(task.updated_at for task in tasks)
         try:

@@ -51,10 +51,9 @@ class TaskFile:
 
     @property
     def task_fields_in_briefs(self) -> list[str]:
-        """The names of task options, such as `unique_key`, that were read as part of a brief (the task's
-        input).
+        """The task options, such as `unique_key`, that ended up in a brief instead of taking effect.
 
-        Only the part of the file that has been read so far is considered.
+        A brief is a task's input. Only the part of the file that has been read so far is considered.
         """
         names = self._in_briefs if self.table is None else self.table.brief_names
         return sorted(ONLY_BESIDE_A_BRIEF.intersection(names))
@@ -103,8 +102,8 @@ def _with_integer_priority(task: Any) -> Any:
 def _is_json(beginning: str) -> bool:
     """Return True if the start of a file looks like JSON.
 
-    A first line that is only a scalar, such as a number, counts as JSON, and the store later rejects it. The
-    exception is a scalar followed by a CSV header, which is taken as the table's title.
+    A first line such as `2024` is valid JSON, but it could also be a table's title. If a CSV header follows,
+    the file counts as CSV. Otherwise it counts as JSON, and the store later rejects that line.
     """
     text = beginning.lstrip()
     if not text or text[0] in "{[":

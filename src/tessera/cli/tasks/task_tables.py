@@ -127,8 +127,9 @@ def has_header(beginning: str) -> bool:
 def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
     """Find the header row, and return the separator, the row's number and the column names.
 
-    The header needs `queue` and `kind` columns, except for fields in `given`, which have default values. If
-    both fields have defaults and no row names them, the first non-empty row is the header.
+    The header is the first row with `queue` and `kind` columns. `given` names the fields that have a default,
+    and their columns may be missing. If both fields have defaults and no row has both columns, the first
+    non-empty row is the header.
     """
     required = REQUIRED - given
     found = _row_naming(REQUIRED, beginning) or (
@@ -144,10 +145,9 @@ def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]
 
 
 def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[str]] | None:
-    """Find the first row that has a cell for every name in `fields`.
+    """Find the first row that contains every column name in `fields`.
 
-    Return the separator that splits the row, the row's number and the row's cells, or None if there is no
-    such row.
+    Return `(separator, row number, cells)`, or None if there is no such row.
     """
     for separator in SEPARATORS:
         rows = _rows(beginning, separator, strict=False)

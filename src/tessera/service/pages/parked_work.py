@@ -158,9 +158,9 @@ def _fields(found: dashboard_queries.ParkedTask) -> list[schema_form.Field] | No
 
 
 def _park(request: PageRequest) -> int:
-    """Return the form's `park` number, which says which of the task's requests for input is being answered.
+    """Return the form's `park` number: 1 if the task was parked for the first time, 2 for the second, etc.
 
-    A task can be parked several times, and each time has its own number.
+    The number says which question the form answers, because a task can be parked several times.
     """
     text = request.form_value("park")
     if not text.isascii() or not text.isdigit() or not 0 < len(text) < 16:

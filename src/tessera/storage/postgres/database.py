@@ -69,11 +69,11 @@ class Database:
         self._check_pooler()
 
     def _check_pooler(self) -> None:
-        """Raise `Unavailable` if connected to a transaction-mode pooler that has only one server connection.
+        """Raise `Unavailable` if a pooler lets its clients take turns on a single server connection.
 
-        The pooler's clients would share settings, prepared statements and subscriptions. To detect such a
-        pooler, open a second connection while the first is idle, and check whether both get the same session.
-        `connect` detects larger pools.
+        A pooler in transaction mode does this, so its clients would share settings, prepared statements and
+        subscriptions. The check opens a second connection while the first is idle, and tests whether both get
+        the same session. `connect` detects pools with several server connections.
         """
         connection, session = self._spare[0]
         if connection.info.backend_pid == session.process:
@@ -98,9 +98,9 @@ class Database:
         connection.cursor_factory, connection.prepare_threshold = psycopg.RawCursor, 0
 
     def read_clock(self) -> None:
-        """Set this process's clock from the database's clock, so that time advances even without queries.
+        """Set this process's clock from the database's clock. It then keeps running between queries.
 
-        This ignores the latest timestamp in the store, because each transaction checks that timestamp itself.
+        The newest timestamp stored in the tables is ignored here, because each transaction checks it.
         """
         scripted: dict[str, object] = {"scripted": self.clock.scripted()}
         opening = self.prepared["opening"].one(self._spare[0][0].execute, scripted)

@@ -62,8 +62,8 @@ class Disk:
     ) -> None:
         """Wait until the data that a transaction read is durable. Call this if `is_safe` returned False.
 
-        If no standby is confirming commits, the data still counts as durable, provided that the store has not
-        changed since the last confirmed commit.
+        Reads can succeed even while no standby responds. If the store has not changed since a standby last
+        confirmed a commit, the data is already durable.
         """
         marks = wal_position.only().marks
         is_known = marks is not None and marks == self._safe_marks
@@ -101,9 +101,9 @@ class Disk:
                 self._safe_marks = reached.marks
 
     def expects_confirmation(self, opening: Opening) -> bool:
-        """Return True unless a synchronous standby is required and seems unable to confirm commits.
+        """Return False if commits need confirmation from a standby, but no standby seems available.
 
-        If this returns False, call `confirm` before committing any writes.
+        In that case, call `confirm` before committing any writes.
         """
         self._confirms_unseen = self._confirms_unseen and bool(opening.unseen)
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))

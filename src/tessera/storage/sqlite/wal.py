@@ -25,7 +25,7 @@ fdatasync = disk_sync.fdatasync  # a module attribute, so that tests can replace
 
 
 class Wal:
-    """The write-ahead log file, with the numbers of the last commit and the last synced commit."""
+    """The write-ahead log file. It numbers each commit and remembers which commits are already on disk."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
         """Open the WAL of an open store, and sync its directory so that the file's name is durable."""

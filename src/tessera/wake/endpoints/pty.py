@@ -1,7 +1,7 @@
-"""Pseudo-terminal (pty) endpoints, which deliver wakes through a `tessera wake run` process, the wrapper.
+"""Pseudo-terminal (pty) endpoints, for agents that were started with `tessera wake run`.
 
-The service sends requests over the wrapper's connection. The wrapper sees all of the terminal's input and
-output, so it decides whether typing is safe, and it types the wake.
+That process, the wrapper, sees all of the terminal's input and output. The service sends it each wake. The
+wrapper decides whether typing is safe, and then types the wake.
 """
 
 from __future__ import annotations

@@ -162,7 +162,10 @@ class TmuxEndpoint:
         return ALIVE
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return why the wake cannot be typed, or None if the prompt is empty or contains only this wake."""
+        """Return None if the wake can be typed now, or else the reason why not.
+
+        The input box must be empty or contain only this wake.
+        """
         try:
             seen = await self._capture()
             reason = await self._why_not(seen, message)
@@ -280,9 +283,8 @@ class TmuxEndpoint:
     async def _press(self, step: Action, text: str, seen: PaneSnapshot) -> bool:
         """Paste the wake's text or an Enter, depending on `step`, and return True on success.
 
-        The tmux server pastes only if the pane has not been replaced and accepts input. The cursor must also
-        be where it was in the snapshot `seen`. The server checks these conditions in the same command queue
-        as the paste.
+        The tmux server checks three things first: the pane has not been replaced, it accepts input, and its
+        cursor has not moved since the snapshot `seen`. The checks and the paste run in a single tmux call.
         """
         target = self._target
         buffer = self._runtime.new_id("tessera-")
