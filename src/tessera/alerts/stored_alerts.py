@@ -16,10 +16,10 @@ from tessera.storage.port import Transaction
 
 
 class Delivery(Struct, frozen=True):
-    """A message that is being sent to a channel.
+    """A message about an alert, on its way to a channel.
 
-    `sent_before` counts the alert's earlier messages that may have arrived. `was_delivered` is true if at
-    least one earlier message is known to have arrived.
+    `sent_before` counts earlier messages about this alert, including those whose delivery is uncertain.
+    `was_delivered` is true if at least one of them definitely arrived.
     """
 
     alert: AlertRow
@@ -100,9 +100,10 @@ def begin_delivery(
 def finish_delivery(
     tx: Transaction, runtime: Runtime, channel: str, sent: list[Delivery], delivered: bool, was_reached: bool
 ) -> None:
-    """Record the result of sending messages, when it is known for certain whether they were delivered.
+    """Record that messages were delivered, or that they definitely were not.
 
-    An attempt that never reached the receiver is subtracted from the count of attempts.
+    Do not call this if the outcome is unknown. A failed attempt counts as an attempt only if it reached the
+    receiver (`was_reached`).
     """
     closed_at, stored = _current(tx, channel, [delivery.alert.alert_id for delivery in sent])
     rows = []

@@ -231,7 +231,7 @@ def _required(model: type[models.Model]) -> frozenset[str]:
 
 
 def _without_nulls(row: Row, fields: dict[str, Raw]) -> dict[str, Raw]:
-    """Drop optional request fields that are null. Required fields are kept, because null is their value."""
+    """Drop optional request fields that are null. A required field is always sent, even if it is null."""
     required = _required(row.ask)
     return {name: value for name, value in fields.items() if name in required or bytes(value) != b"null"}
 
@@ -248,10 +248,10 @@ def _seconds(value: Raw | None) -> float:
 
 
 def _in_header(row: Row, document: bytes, value: Raw) -> str:
-    """Return a request field's value as text for an HTTP header.
+    """Convert a request field's value to text for an HTTP header.
 
-    If the value is not a string of visible ASCII characters, first validate the whole request, so that an
-    invalid value raises `InvalidRequest` before anything is sent.
+    A header can safely hold only visible ASCII characters. Any other value triggers validation of the whole
+    request. An invalid request then raises `InvalidRequest` before anything is sent.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
@@ -260,10 +260,10 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
 
 
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
-    """Return a request field's value as text for a segment of the URL path.
+    """Convert a request field's value to text for a segment of the URL path.
 
-    If the value contains characters that could alter the path, first validate the whole request, so that an
-    invalid value raises `InvalidRequest` before anything is sent.
+    Characters such as `/` could alter the path. A value that contains them triggers validation of the whole
+    request. An invalid request then raises `InvalidRequest` before anything is sent.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):

@@ -1,4 +1,7 @@
-"""Blob operations: the upload steps that `put.py` runs, and verified reads."""
+"""Operations that upload and read blobs.
+
+`put.py` runs the upload steps in order. Every read checks the blob against its hash.
+"""
 
 from __future__ import annotations
 

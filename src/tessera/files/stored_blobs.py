@@ -30,8 +30,8 @@ log = logger("tessera.blobs")
 class Staged(Struct, frozen=True):
     """Uploaded content that is ready to publish.
 
-    `upload` is None if the content is empty or was already stored. `damaged` is the upload id of a corrupt
-    stored copy that this content will replace.
+    `upload` is None if the content is empty or was already stored. If the store has a corrupt copy of the
+    content, `damaged` is that copy's upload id. Publishing replaces the corrupt copy.
     """
 
     sha256: str
@@ -168,7 +168,8 @@ def upload_expired() -> Unavailable:
 def _intact(tx: Transaction, blob: BlobRow, first: int, length: int, kept: list[bytes]) -> bool:
     """Return True if a blob matches its hash.
 
-    While reading the blob, also append `length` bytes starting at offset `first` to `kept`.
+    Also collect a byte range in the list `kept`. The range starts at offset `first` and is `length` bytes
+    long.
     """
     digest, offset, number = hashlib.sha256(), 0, 0
     while offset < blob.size:

@@ -65,7 +65,7 @@ def define_workspace(
 
 
 class RoleDefinition(Struct, frozen=True):
-    """A request to define a role, and whether the configured log is the local one."""
+    """A request to define a role. `is_local` is True if the store is configured to use the local log."""
 
     request: DefineRole
     is_local: bool

@@ -45,11 +45,12 @@ class LocalLog:
         return result[0]
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, and return its proof and the messages from `after + 1` to the new one.
+        """Append a claim message. Return its proof and the messages numbered from `after + 1` up to the new
+        one.
 
-        The messages are normally read in the same transaction as the append. There can be many, for example
-        if an earlier claim for the task was abandoned long ago. In that case they are read after the
-        transaction, so that other writes are not delayed.
+        The append and the read normally share one transaction. If there are many messages to read, the read
+        happens after the transaction, so that it does not delay other writes. This can happen if an earlier
+        claim for the task was abandoned long ago.
         """
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))

@@ -38,8 +38,8 @@ from tessera.storage.port import Transaction
 class InterruptedClaim(Struct, frozen=True):
     """A claim that was interrupted between steps.
 
-    `accounts` lists the accounts whose messages are valid in the claim's topic. `is_local` is True if the
-    topic is in the local log.
+    `accounts` lists the trusted accounts. Messages from any other account are ignored. `is_local` is True if
+    the claim's topic is in the local log.
     """
 
     claim: ClaimRow
@@ -125,7 +125,10 @@ def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Opera
 
 
 def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) -> bool:
-    """Return True if a row is the claim's own message, rather than a copy from an untrusted account."""
+    """Return True if `row` holds the message that was sent for this claim.
+
+    An identical message from an untrusted account does not count.
+    """
     return row.payer_account_id in trusted and row.message == claim.message.encode()
 
 

@@ -1,11 +1,12 @@
-"""Determine which claim wins a task, using only the log, so that every reader reaches the same result.
+"""Determine which claim wins a task. Only the log is used, so every reader reaches the same result.
 
 Claims compete if they have the same hashed task id and the same fencing token. A set of competing claims is
 called a contest. In each contest, the valid message with the lowest sequence number wins.
 
-A message is valid if it is a well-formed claim in one chunk, and an account that the role trusts paid for it.
-The message must also reach the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A claim that misses
-this deadline can never win, so it can be abandoned safely.
+Every message in the log names the account that paid its fee. A message is valid only if the role trusts that
+account. The message must also contain a well-formed claim, fit in one chunk, and reach the log within
+`CLAIM_MESSAGE_SECONDS_MAX` of its creation. A claim that misses this deadline can never win, so it can be
+abandoned safely.
 
 After a lease expires, the next lease has a higher fencing token, so earlier messages cannot win the task
 again.
@@ -66,7 +67,8 @@ class Winners:
 def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Contest, Won]:
     """Return the winning claims in `rows`, keyed by hashed task id and fencing token.
 
-    The rows may be unordered or repeated. Only messages paid for by a `trusted` account can win.
+    The rows may be unordered or repeated. A message can win only if one of the `trusted` accounts paid its
+    fee.
     """
     tracker = Winners()
     for row in rows:
@@ -79,7 +81,7 @@ def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Cont
 def winner(
     rows: Iterable[TopicMessage], trusted: Collection[str], task: str, fencing_token: int
 ) -> Won | None:
-    """Return the claim that won the given task and fencing token, or None if there is no valid claim.
+    """Return the winner among the claims that have this task and fencing token, or None if none is valid.
 
     `task` is the hashed task id. `rows` must include the earliest message for this task and token.
     """

@@ -131,10 +131,10 @@ def catalog(wide: bool) -> dict[str, Tool]:
 
 
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
-    """Build the tool for an operation, without the `hidden` request fields.
+    """Build the tool for an operation. The request fields in `hidden` are left out.
 
-    The output schema omits fields that were added after the tool was released (listed in `NEWER`), because
-    clients validate responses against the schema that they already have.
+    Clients validate responses against the output schema that they already have, so that schema must not
+    change. It therefore omits the fields in `NEWER`, which were added after the tool's release.
     """
     name = row.name
     response = Claimed if issubclass(row.ask, Claim) else row.answer

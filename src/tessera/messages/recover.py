@@ -19,13 +19,13 @@ Recipients = Callable[[Record], AbstractContextManager[Boxes]]
 def recover(
     ledger: Ledger, index: Index, recipients: Recipients, owner: str, runtime: Runtime
 ) -> tuple[Index, Record | None]:
-    """Complete the sender's interrupted send, if there is one (step 2 of a send).
+    """Complete the sender's interrupted send, if there is one. This is step 2 of every send.
 
-    Returns the updated index, and the interrupted message's record or None. If the caller is repeating that
-    send, it can use the record to return the original filename.
+    Returns the updated index and the record of the interrupted message. The record is None if no send was
+    interrupted. A caller that is retrying the same message can take the original filename from the record.
 
-    `recipients` is a function that opens the mailboxes of a record's recipient. `owner` is the tag in the
-    names of the sender's temporary files.
+    `recipients(record)` opens the recipient's mailboxes. `owner` identifies the sender's temporary files: it
+    is part of their names.
 
     Raises `PendingStuck` if the recipient cannot be found, and may raise `LedgerDamaged`, `MessageCollision`
     or `OSError`.
@@ -54,7 +54,10 @@ def recover(
 
 
 def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
-    """Return the interrupted message's record if it is committed and only cleanup remains, or None."""
+    """Return the message's record if the send was interrupted after its commit. Otherwise return None.
+
+    Such a send only needs cleaning up.
+    """
     active, record = intent.active, intent.record
     tip = ledger.tip(index) if intent.open else None
     newest = None if tip is None else tip[1]

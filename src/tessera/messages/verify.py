@@ -18,8 +18,8 @@ from tessera.messages.ledger_documents import Record
 class AgentReport(Struct, frozen=True):
     """The verification result for one agent.
 
-    An unfinished send makes `coverage` partial. That is not an error, because the agent's next send completes
-    the unfinished one.
+    If the agent has an interrupted send, `coverage` is partial. That is not an error: the agent completes the
+    interrupted send before it sends its next message.
     """
 
     id: str

@@ -40,7 +40,7 @@ def reject_reserved_store(store: str) -> None:
 def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -> None:
     """Insert the record versions from several calls, in order.
 
-    Then add each record's newest version to the search index, and store that version's number as the latest.
+    Then update the search index and each record's latest version number.
     """
     tx.save_all("insert_record", [row for rows in calls for row in rows])
     latest = {(row.store, row.key): (row, len(rows)) for rows in calls for row in rows}

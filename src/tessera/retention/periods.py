@@ -103,7 +103,7 @@ def expired(tx: Transaction, runtime: Runtime, caller: Caller, request: AskExpir
 
 
 def _count(tx: Transaction, sweep: Sweep) -> ExpiredCount:
-    """Count the expired items in the queue, record store or bucket that `sweep` scans."""
+    """Count the expired items in one queue, record store or bucket. `sweep` says which one."""
     until = sweep.cutoff(tx.now)
     if sweep.what == "tasks":
         return tx.one("count_ended_tasks", queue=sweep.number, until=until)

@@ -1,8 +1,8 @@
 """Schedule the scans that remove expired data (sweeps), and track their progress.
 
 A sweep scans the data of one queue, record store or bucket, oldest first, one page per transaction. After the
-last page, the sweep sleeps. Each sweep periodically restarts from the oldest data, to remove anything that
-was still needed during the previous pass.
+last page, the sweep sleeps. A sweep skips expired data that is still needed. It therefore restarts from the
+oldest data from time to time, to check the skipped data again.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Sweep(Struct, frozen=True):
     begun_at: int = 0
 
     def cutoff(self, now: int) -> int:
-        """Return the time up to which data has expired."""
+        """Return `now` minus the retention period. Older data has expired."""
         return now - self.keep_us
 
 
@@ -52,7 +52,9 @@ class RetentionPeriods:
         self.data_types = {row.what for row in rows}
 
     def has(self, what: str, name: str) -> bool:
-        """Return True if `name` has its own retention period, not the default, for the data type `what`."""
+        """Return True if a retention period is set for exactly this data type and name. Defaults are
+        ignored.
+        """
         return (what, name) in self._periods
 
     def period_us(self, what: str, name: str) -> int | None:
@@ -123,7 +125,11 @@ def _resume(sweep: Sweep, progress: Mapping[tuple[str, str], SweepRow], now: int
 
 
 def _targets(tx: Transaction, data_types: set[str]) -> Iterator[tuple[str, str, int]]:
-    """Yield the data type, name and number of everything that a retention period could apply to."""
+    """List the data that could be scanned for removal, such as `("tasks", "builds", 3)`.
+
+    Each tuple holds a data type, a name, and the queue's or bucket's number. The number is 0 for anything
+    else.
+    """
     if not data_types.isdisjoint(QUEUE_DATA_TYPES):
         # Skip queues that an import has paused (above 1), because tasks not yet imported may need existing
         # ones.

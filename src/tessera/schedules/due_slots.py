@@ -152,12 +152,10 @@ class Plan(Struct, frozen=True):
 
 
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
-    """Plan the tasks of several schedules in one step.
+    """Plan the tasks of several schedules at once, with the same result as planning them one by one.
 
-    The result is the same as planning one schedule at a time.
-
-    Sometimes that is impossible: a schedule's task is rejected, or one schedule cancels a task that another
-    schedule refers to. In that case only the first part of `page` is planned, and the remaining schedules
+    The schedules cannot be planned together if a task is rejected, or if one schedule cancels a task that
+    another still uses. In that case, halve `page` until planning succeeds. The schedules that were left out
     stay due.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
@@ -201,9 +199,9 @@ def _plan_together(
 
 
 def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
-    """Return the specs of the tasks that a due schedule should create, according to its `overlap` setting.
+    """Return the specs of the tasks to create for a due schedule, applying its `overlap` setting.
 
-    `before` is the schedule's previous task if that task is unfinished, and otherwise None.
+    `before` is the schedule's previous task. It is None if there is no such task or the task has ended.
     """
     row, wanted = slots.row, slots.task_ids
     if row.overlap in ("skip", "cancel"):  # one task at a time, so keep only the last slot
@@ -228,7 +226,7 @@ def _interfere(planned: Plan, unfinished: list[TaskRow | None]) -> bool:
 
 
 def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
-    """Return the previous task of each schedule if that task is unfinished, keyed by schedule name.
+    """Find the schedules whose previous task has not ended. Return those tasks, keyed by schedule name.
 
     Schedules that allow overlapping tasks are omitted.
     """

@@ -104,10 +104,10 @@ def _slots(times: Times, after: int) -> Iterator[int]:
 
 
 def _start_of_last(times: Times, until: int, most: int) -> int:
-    """Return a time from which a forward search finds the last `most` scheduled times up to `until`.
+    """Return a start time for finding the last `most` scheduled times up to `until`.
 
-    The returned time is earlier than necessary. The margin is needed because CronSim treats daylight saving
-    changes differently when it iterates backwards.
+    The caller searches forward from this time. The time is deliberately early, because it comes from a
+    backward search, and CronSim handles daylight saving changes differently in that direction.
     """
     if times.every_seconds is not None:
         return until - (most + 1) * times.every_seconds * SECOND_US

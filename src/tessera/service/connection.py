@@ -62,7 +62,10 @@ class Connection(HttpToolsProtocol):
         self._lingering = False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Report the disconnect to the request being handled, even if later requests are pipelined."""
+        """Tell the running request that the client has disconnected.
+
+        With pipelining, the running request may not be the one that arrived last.
+        """
         super().connection_lost(exc)
         if (cycle := self._active_cycle) is not None and not cycle.response_complete:
             cycle.disconnected = True

@@ -27,8 +27,8 @@ _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its o
 def feeds(tx: Transaction, after: str) -> Pages:
     """Yield the items of each feed in order.
 
-    A restore can raise a feed's latest cursor above the cursor of the feed's last item. In that case, a
-    `FeedHeadEntry` with the raised cursor follows the last item.
+    A restore can make a feed skip cursors. For example, the last item may have cursor 7 while the feed's
+    counter is at 100. In that case, also yield a `FeedHeadEntry` with the counter after the last item.
     """
     feed, _, last = after.partition("/")
     number, cursor = cursor_number(feed), cursor_number(last)

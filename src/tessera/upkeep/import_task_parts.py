@@ -142,9 +142,10 @@ class TaskParts:
         return True
 
     def _has_receipts(self, entry: RemovedEntry) -> bool:
-        """Return True if the store already has the receipts of the removed task in `entry`.
+        """Return True if the store already has the receipts in `entry`, which describes a removed task.
 
-        Raise `LeftOut` if an unfinished or different task in the store has the same id.
+        Raise `LeftOut` if the store uses the same task id for a different task, or for one that has not
+        ended.
         """
         task_id = entry.task_id
         if task_id in self._removed_now:
@@ -289,11 +290,10 @@ class TaskParts:
 
 
 def _answer(entry: QuestionEntry) -> str | None:
-    """Return the answer to store for a question, or None if there is no answer to store.
+    """Return a question's answer as JSON text, or None if no answer should be stored.
 
-    JSON null means "no answer" in two cases: the question is still open, or the question parked its task. In
-    the second case, the answer is stored as the task's input instead. For any other question, null is a valid
-    answer.
+    JSON null is normally a valid answer. It becomes None if the question is still open. It also becomes None
+    if the question parked (suspended) its task, because that answer is stored as the task's input.
     """
     if entry.answered_at is None or entry.park is not None:
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)

@@ -56,7 +56,10 @@ def verify(
 
 
 def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
-    """Raise `Unavailable` with the first finding if verification failed, unless `unsound` is set."""
+    """Raise `Unavailable` if verification failed. The error describes the first problem found.
+
+    `unsound` (the `--unsound` option) suppresses the error.
+    """
     if not (verified.ok or unsound):
         first = verified.findings[0]
         detail = f"{summary}: {first.thing} {first.says} (use --unsound to override)"
@@ -120,7 +123,7 @@ class _Report:
         return not self.findings
 
     def check(self, name: str, size: int, problems: Iterable[Problem]) -> None:
-        """Record the problems of one check, which covers about `size` items."""
+        """Record the problems that one check finds. `size` is roughly how many items the check examines."""
         self._current = (name, size)
         self._on_progress(name, 0, size)
         for item, description in problems:
@@ -191,10 +194,10 @@ def _check_receipts(tx: Transaction, report: _Report, audit: Audit) -> Iterator[
 
 
 def _check_receipt(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> Iterator[Problem]:
-    """Check one result's receipt.
+    """Check one result's receipt by recomputing it.
 
-    If retention removed the result's output, the receipt cannot be recomputed. It must then be in the signed
-    Merkle tree of receipts.
+    That is impossible if retention has removed the result's output. In that case, check that the signed
+    Merkle tree contains the receipt.
     """
     item = f"result {result_id(row.result)}"
     if row.task_id is None:
@@ -259,9 +262,10 @@ def _check_events(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Pr
 
 
 def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
-    """Check that every dead task has a tombstone (the record that warns agents about similar work).
+    """Check that dead tasks and tombstones match. A tombstone is a record that warns agents of failed work.
 
-    Also check that every tombstone belongs to a dead task. That task may have been removed by retention.
+    Every dead task must have a tombstone, and every tombstone must belong to a dead task. A tombstone stays
+    valid after retention removes its task.
     """
     rows: list[ProblemRow] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
     removed = removed_tasks.of_tasks(tx, {row.thing.partition(" ")[2] for row in rows})

@@ -135,7 +135,8 @@ def all_stale(tx: Transaction) -> None:
 def serving(tx: Transaction, repo: str, named: str | None = None) -> list[EndpointRow]:
     """Return the live endpoints that can receive a repository's wakes.
 
-    Registered endpoints take precedence over discovered sessions, unless the request names an endpoint.
+    If the repository has registered endpoints, leave out the sessions that were discovered automatically. If
+    the sender asked for a specific endpoint (`named`), leave nothing out.
     """
     live = [row for row in tx.all("open_endpoints") if row.state == states.LIVE and repo in row.repo_names]
     registered = [row for row in live if row.kind != states.FOUND_KIND]
@@ -145,8 +146,8 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
 def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:
     """List the endpoints that match the request's filters.
 
-    If the request asks for a repository's live endpoints, the result has only the endpoints that `send` would
-    choose from.
+    With both the `live` and `repo` filters, list only the endpoints that `send` could pick for that
+    repository.
     """
     if request.live and request.repo is not None and request.endpoint_id is None:
         return {"endpoints": [_to_json(tx, row) for row in serving(tx, request.repo)]}

@@ -147,11 +147,11 @@ def user_registry() -> Registry:
 def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
     """Parse `repos.csv` and return the repository paths, keyed by repository name.
 
-    Raises `_Torn` if the content looks partly written: it is not valid text or CSV, or its end is missing.
+    Raises `_Torn` if the file looks partly written: it is not valid text or CSV, or its end is missing.
 
-    Set `young` if the file was just written. A young file must be non-empty and end with a newline. An older
-    file may lack the final newline, because some editors omit it, but its last row must then have as many
-    columns as its first row.
+    Set `young` if the file was just written. The content must then end with a newline. Otherwise the final
+    newline is optional, because some editors omit it. Without that newline, the last row must have as many
+    columns as the first.
     """
     if len(content) > REGISTRY_BYTES_MAX or (young and not content.endswith(b"\n")):
         raise _Torn

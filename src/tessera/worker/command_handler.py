@@ -205,9 +205,9 @@ def _is_live(store: Tessera, lease: Lease) -> bool:
 
 
 def how_holder_ended(store: Tessera, lease: Lease) -> str:
-    """Infer from the task's current state how the lease holder ended the lease.
+    """Work out how a command or agent ended its own lease, by looking at the task.
 
-    Return "parked", "split", or "handed back" for any other case.
+    Return "parked" or "split" if the task was parked or split. Otherwise return "handed back".
     """
     with suppress(TesseraError):
         task = store.task(lease.task_id)

@@ -34,7 +34,7 @@ class StoreClock:
 
     @property
     def uncertainty_seconds(self) -> float:
-        """The most by which a local time estimated by `local_us` may be too early, in seconds."""
+        """The maximum error of `local_us`, in seconds. Its estimates can be early, but never late."""
         if self._offset_max_us is None or self._offset_min_us is None:
             return 0.0
         return max(0, self._offset_max_us - self._offset_min_us) / SECOND_US
@@ -61,6 +61,6 @@ class StoreClock:
 
 
 def deadline_us(clock: StoreClock, lease: Lease) -> int:
-    """Return the local time until which the lease is certainly live, minus a safety margin."""
+    """Return the lease's deadline on the local clock: its earliest possible expiry, minus a safety margin."""
     margin = min(MARGIN_SECONDS_MAX, lease.heartbeat_seconds * MARGIN_PART)
     return clock.local_us(lease.expires_at) - int(margin * SECOND_US)

@@ -92,8 +92,8 @@ def opened(
 ) -> Tessera:
     """Open the store at `url`.
 
-    A service URL imports only the HTTP client, and any other URL imports only the storage engine. For a
-    service, `retries` overrides the client's number of retries.
+    This function imports only what it needs: the HTTP client for a service, or the storage engine for any
+    other store. `retries` sets how often the HTTP client retries a request.
     """
     from tessera.core.store_urls import is_service
 
@@ -179,10 +179,10 @@ def takes_url(body: Body) -> Body:
 
 
 def default_store_path(path: str) -> str:
-    """Return the location of the default store file, given its relative `path`.
+    """Return the path of the default store file. `path` is a relative path.
 
-    If `path` exists, it is used as it is. Otherwise, inside a repository that has a `swarm.toml`, `path` is
-    resolved against the repository's root.
+    Look in the current directory first. If the file is not there, use the root of the enclosing repository,
+    provided that the root has a `swarm.toml`.
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
@@ -443,11 +443,11 @@ task_filters = combined(
 
 
 def _current_token(ctx: click.Context, param: click.Parameter, given: int) -> int:
-    """Return the fencing token to use, replacing an outdated token from `tessera work`.
+    """Return the fencing token that the command should use. This is normally `given`.
 
-    `tessera work` gives each child process a token in TESSERA_FENCING_TOKEN. That token becomes outdated when
-    the worker renews the lease. If `given` is the token from this variable, the current token is read from
-    the worker's lease file.
+    `tessera work` passes a token to each child process in TESSERA_FENCING_TOKEN. That token goes out of date
+    when the worker renews the lease. So if `given` matches the variable, read the current token from the
+    worker's lease file instead.
     """
     known = (os.environ.get("TESSERA_TASK_ID"), os.environ.get("TESSERA_FENCING_TOKEN"))
     path = os.environ.get("TESSERA_LEASE_FILE")

@@ -100,9 +100,9 @@ def send(
 
 
 def _advice_for_agent(name: str) -> str | None:
-    """Return advice for a user who passed a swarm agent's name where a repository name is expected.
+    """Explain how to reach a swarm agent, when the user gave the agent's name instead of a repository.
 
-    The advice says how to reach that agent. Return None if `name` is a repository or is not a local agent.
+    Return None if `name` is a repository, or if no local agent has that name.
     """
     from tessera.swarm.agent_names import how_to_reach
     from tessera.wake.gita_registry import user_registry
@@ -113,7 +113,10 @@ def _advice_for_agent(name: str) -> str | None:
 
 
 def _require_deliverable(message_id: str, response: dict[str, Any]) -> None:
-    """Print the reason and exit 1 if the service will not deliver the wake without intervention."""
+    """Print the reason and exit 1 if the wake has failed or its endpoint has ended.
+
+    In both cases, the wake stays undelivered until someone acts.
+    """
     from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
 

@@ -28,9 +28,9 @@ class TerminalReporter:
         self._agent_outcomes: dict[tuple[str, int], str] = {}  # by task id and attempt
 
     def watch_agent(self, handler: Handler) -> Handler:
-        """Wrap an agent's async handler to record whether the agent parked (suspended) or split its task.
+        """Wrap an agent's async handler, so that the progress line can show how the attempt ended.
 
-        The progress line for the attempt then shows that outcome.
+        The wrapper detects whether the agent parked (suspended) its task or split it.
         """
         self._holder = "agent"
 
@@ -45,9 +45,9 @@ class TerminalReporter:
 
     @property
     def result_lost(self) -> bool:
-        """True if a task's result could not be submitted.
+        """True if the worker failed to submit a task's result.
 
-        The value becomes False again when a task that was claimed later succeeds.
+        The flag is cleared once the worker claims another task and completes it successfully.
         """
         return self._lost_claimed_at is not None
 

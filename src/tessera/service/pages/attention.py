@@ -174,7 +174,7 @@ class AttentionCache:
 def without_resolved_dead(
     queues: dict[str, models.QueueHealth], settled: dict[str, int]
 ) -> dict[str, models.QueueHealth]:
-    """Return each queue's health, with its dead count reduced by the tasks already requeued or dismissed.
+    """Return each queue's health, without counting dead tasks that were requeued or dismissed.
 
     `settled` holds the number of such tasks, keyed by queue name.
     """
@@ -191,8 +191,8 @@ def totals_by_state(queues: dict[str, models.QueueHealth]) -> dict[str, int]:
 def _may_answer(request: PageRequest, question: models.Question) -> bool:
     """Return True if the signed-in API key may answer the question.
 
-    The key must have access to the question's task kind. Only an admin key may answer a question that it
-    asked itself.
+    The key must have access to the task's kind. A key cannot answer its own question, unless it is an admin
+    key.
     """
     caller = request.caller
     covered = caller.kinds is None or question.kind in caller.kinds

@@ -72,7 +72,10 @@ def request_too_large(error: TooLarge) -> InvalidRequest:
 
 
 def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
-    """Yield guards that abort a batch unless each read still returns the given rows."""
+    """Yield statements that abort a batch if the results of earlier queries have changed.
+
+    `reads` maps each query to the rows that it returned.
+    """
     expected: dict[str, list[tuple[Read, list[str]]]] = defaultdict(list)
     for read, rows in reads.items():
         if (statement := prepared()[read.name]).compared_columns:
@@ -85,17 +88,19 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Return True if many reads of this statement can be checked at once with `Prepared.each_is_now`.
+    """Return True if one SQL condition can recheck this query for many sets of parameters.
 
-    That is impossible if the statement's `limit` or `offset` is a parameter.
+    `Prepared.each_is_now` builds that condition. It does not work if the query's `limit` or `offset` is a
+    parameter.
     """
     return _PAGING_PARAMETER.search(statement.text) is None
 
 
 def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> Iterator[BoundStatement]:
-    """Yield SQL conditions that are true if the reads of one statement still return the expected rows.
+    """Yield SQL conditions that check whether a query still returns the same rows.
 
-    Large comparisons are split, so that no parameter value exceeds D1's size limit.
+    `expected` has one entry for each time the query was run. Large comparisons are split, so that no
+    parameter value exceeds D1's size limit.
     """
     together: list[tuple[object, ...]] = []
     are_many = len(expected) > _SINGLE_COMPARISONS_MAX and compares_many(statement)

@@ -86,9 +86,9 @@ def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
 
 
 def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
-    """Yield a session for each conversation that runs in a terminal, without the Codex background server.
+    """Yield a session for each conversation that a terminal runs itself, without the background server.
 
-    These conversations are found through the lock files that the terminals have open.
+    Such a terminal keeps a lock file open for each conversation. The file's name gives the conversation's id.
     """
     for name, terminal in running_programs.holders(os.path.realpath(home / _LOCKS), terminals).items():
         thread_id = name.removesuffix(".lock")
@@ -106,8 +106,8 @@ def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session
 def _terminal(port: int | None, thread: Thread, terminals: Iterable[psutil.Process]) -> psutil.Process | None:
     """Return the terminal process that shows a conversation, or None.
 
-    The terminal is the process whose tool server listens on `port`. If Codex reports no port, any terminal in
-    the conversation's directory is used.
+    Codex may report a `port` for the conversation. If it does, pick the terminal that listens on that port.
+    Otherwise, pick any terminal that runs in the conversation's directory.
     """
     if port is not None:
         return running_programs.listener(port, terminals)
@@ -188,8 +188,8 @@ def _queue(session: Session, text: str) -> Result:
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
     """Return the ids in `message_ids` that appear in the session's transcript.
 
-    If one of the other wakes is stuck in a queue that Codex has paused, this also makes Codex start on that
-    wake.
+    A wake may be missing from the transcript because Codex has paused its queue. In that case, also tell
+    Codex to process the wake.
     """
     wanted = set(message_ids)
     found = await asyncio.to_thread(_delivered, session, wanted)
@@ -204,10 +204,10 @@ def _delivered(session: Session, message_ids: set[str]) -> set[str]:
 
 
 async def _release_held(session: Session, message_ids: set[str]) -> None:
-    """Make Codex start on a wake that is stuck in a paused queue.
+    """Tell Codex to process a wake that is stuck in a paused queue.
 
-    After the agent is interrupted, Codex pauses the queue until the user sends a message. The queue is left
-    alone if it also contains the user's own messages.
+    When the agent is interrupted, Codex pauses the queue until the user sends a message. If the queue also
+    contains the user's own messages, this function leaves it paused.
     """
     held = await asyncio.to_thread(_held, session, message_ids)
     if held is not None:
@@ -217,10 +217,10 @@ async def _release_held(session: Session, message_ids: set[str]) -> None:
 
 
 def _held(session: Session, message_ids: set[str]) -> str | None:
-    """Return the queue item id of a wake that is stuck in a conversation's queue, or None.
+    """Find a wake that is stuck in Codex's queue. Return its id in that queue, or None.
 
-    A wake counts as stuck if the conversation is idle, the queue contains only wakes, and the first wake is
-    in `message_ids`.
+    The first queued wake is stuck if the conversation is idle and the queue contains only wakes. Only the
+    wakes in `message_ids` are considered.
     """
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":
