@@ -24,7 +24,7 @@ class _Closing(Struct, frozen=True):
 def closing_times(tx: Transaction, alert_ids: Iterable[str]) -> dict[str, int | None]:
     """Return each alert's closing time, keyed by alert id. The time is None for an open alert.
 
-    A transaction that changes alerts calls this function first, to take the lock.
+    Call this before changing alerts: on PostgreSQL, it also locks all alerts for the transaction.
     """
     return {row.alert_id: row.closed_at for row in _read(tx, "alert_states", alert_ids)}
 
@@ -35,10 +35,10 @@ def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRo
 
 
 def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
-    """Close the alerts in `outcomes`, which maps each alert id to the reason for closing the alert.
+    """Close alerts. `outcomes` maps each alert id to the reason for closing it.
 
-    `messages` holds the rows that `deliveries` returned for these alerts. If a channel is known never to have
-    received an alert, the channel gets no closing message either.
+    `messages` holds the rows that `deliveries` returned for these alerts. If an alert was never sent to a
+    channel, that channel gets no closing message either.
     """
     if outcomes:
         tx.save_all("close_alert", [_Closing(*item, tx.now) for item in outcomes.items()])

@@ -104,8 +104,10 @@ def _kinds(kinds: str) -> str:
 def _unknown_field(model: type[Struct], name: str, path: str, elsewhere: Collection[str]) -> tuple[str, str]:
     """Return the error message and path for an unknown field.
 
-    The message suggests a similar name or lists the valid fields. An unusual field name can be misread as a
-    name followed by a path. So if `path` does not exist in the model, both `name` and `path` are omitted.
+    The message suggests a similar name or lists the valid fields.
+
+    `name` and `path` were parsed from msgspec's error text, and an unusual field name can confuse that
+    parsing. If the model has no such `path`, neither value can be trusted, so both are omitted.
     """
     if not _structs_at(model, path):
         path = name = ""

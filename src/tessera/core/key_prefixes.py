@@ -10,9 +10,10 @@ _AFTER_EVERY_KEY: Final = "\x7f"  # keys are visible ASCII
 def page(prefix: str, after: str | None) -> dict[str, str]:
     """Return the SQL parameters for a page of keys that start with `prefix` and sort after `after`.
 
-    The statement selects keys from `first` up to but excluding `beyond`, and skips `after` itself. `first` is
-    the greater of `prefix` and `after`. Given two separate lower bounds, the database would seek to only one
-    of them, and each page would scan all earlier pages again.
+    Use them as `key >= :first and key < :beyond and key != :after`.
+
+    `first` combines `prefix` and `after` into one lower bound. With two bounds, the database would use only
+    one for its index lookup, and each page would scan all earlier pages again.
     """
     return {"first": max(prefix, after or ""), "after": after or "", "beyond": beyond(prefix)}
 

@@ -1,7 +1,8 @@
-"""Read-only statistics about the ready tasks of a queue that has limits, such as how many tasks are blocked.
+"""Read-only statistics about a queue with limits, such as how many of its ready tasks are blocked.
 
-These functions check the first task groups against the limits themselves, with the same rules as a claim. The
-results are therefore correct even if no claim has yet marked those groups as blocked.
+A task group is a set of tasks with the same queue, kind, effect class, priority and resources. A claim marks
+the groups that it finds blocked, but a blocked group may not be marked yet. So these functions check the
+limits again, with the same rules as a claim, for the groups at the front of the queue.
 """
 
 from __future__ import annotations
@@ -59,8 +60,8 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
 def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
     """Count the claimable tasks in `lanes` and in `groups`, up to `HELD_BACK_COUNTED_MAX`.
 
-    A lane is one combination of queue, kind and effect class. `groups` contains (task group, rank) pairs. In
-    each group, only the tasks that come after that rank in claim order are counted.
+    A lane is one combination of queue, kind and effect class. `groups` contains (task group, rank) pairs,
+    where a rank is a position in claim order. Only the group's tasks after that position are counted.
     """
     bound = HELD_BACK_COUNTED_MAX
     count: int = tx.one(
@@ -70,10 +71,11 @@ def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> 
 
 
 def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return the time at which the longest-waiting task became ready, ignoring tasks that a resource blocks.
+    """Return when the longest-waiting task became ready, or None if there is no such task.
 
-    Return None if there is no such task. For tasks without resources, the time is taken from `health`. Pauses
-    and limits on the whole queue or on a kind are ignored, because they would hide the age of the backlog.
+    A task that is blocked by one of its resources does not count. A task that is blocked by a pause or limit
+    on its queue or kind does count, so that the age of the backlog stays visible. `health` supplies the time
+    for tasks without resources.
     """
     if not queue.limited or not health.ready:
         return health.oldest_ready_at
@@ -96,7 +98,7 @@ def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[l
 
 
 def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
-    """Return the first task groups that are not blocked by any resource.
+    """Return the task groups nearest the front of the queue that no resource blocks.
 
     `lanes` is a JSON array of the lanes (combinations of queue, kind and effect class) to search.
     """

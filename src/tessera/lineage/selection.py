@@ -71,7 +71,7 @@ class Selection:
         }
 
     def current(self, task: TaskRow) -> TaskRow:
-        """Return the task that currently stands in for `task` after any requeues."""
+        """Return the current replacement of a requeued task, or `task` itself if it has none."""
         return self.links.current(task.serial)
 
     def continued_as(self, task: TaskRow) -> str | None:
@@ -87,10 +87,9 @@ class Selection:
         return None if later is None else later.task_id
 
     def failed_prerequisites(self) -> dict[str, list[str]]:
-        """Return the ids of each selected task's failed children and dependencies.
+        """Map the id of each selected task to the ids of its failed children and dependencies.
 
-        The result is keyed by the id of the selected task. If a failed task is part of a lineage (chain of
-        requeues), the list includes every task in that lineage.
+        If one of those is part of a chain of requeues, every task in the chain is listed.
         """
         members = self.links.lineages.members
         refused: dict[str, list[str]] = {task_id: [] for task_id in self.refused}
@@ -106,7 +105,7 @@ class Selection:
         }
 
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
-        """Select a task for requeue. The task and all its earlier replacements must have ended.
+        """Select a task for requeue. It must have ended, and so must any tasks that already replaced it.
 
         Raise `TesseraError` if the caller may not start the task, if the task's brief or inputs are gone, or
         if another task holds the same unique key.
@@ -125,9 +124,10 @@ class Selection:
         self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed)
 
     def add_downstream(self, named: Sequence[TaskRow]) -> None:
-        """Also select the dead parents and dependents of the tasks in `named`.
+        """Also select the dead parents and dead dependents of the tasks in `named`.
 
-        They ran without the results of the named tasks. Repeat this for each newly selected task.
+        Those tasks ran without the results that they needed. Their own dead parents and dependents are
+        selected too, and so on.
         """
         resolved = [row.serial for row in named if self.continued_as(row) is not None]
         if not resolved:

@@ -59,8 +59,9 @@ def previous_response(
     """Look up a request's idempotency key, and return the stored response if there is one.
 
     Returns `Pending` if a claim with the same key is in progress, or None if the new claim should proceed.
-    One call may try several tasks in turn. `last` is the id of the claim that this call just lost, if any,
-    and that claim is ignored.
+
+    A request that loses one task may go on to try another. `last` is then the id of the lost claim, which
+    this lookup ignores.
     """
     row: RequestRow | None = tx.one(
         "request_keyed",

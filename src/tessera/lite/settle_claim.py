@@ -57,9 +57,11 @@ class Settled(Struct, frozen=True):
 def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
     """Finalize a claim: store its proof, and lease the task if the claim won and the task is still available.
 
-    If the winning claim can no longer be given the lease, or the claim's message never reached the log, the
-    task's fencing token is incremented. Every message for the previous token is then void, so a late message
-    cannot win the task. A claim that is already final is left unchanged.
+    The task's fencing token is incremented without a lease in two cases: the claim won but can no longer get
+    the lease, or its message never reached the log. This voids all log messages for the old token, so a late
+    message cannot win the task.
+
+    A claim that is already final is left unchanged.
     """
     claim: ClaimRow = tx.one("claim_named", claim_id=settle.claim_id)
     if claim.state != RESERVED:

@@ -41,7 +41,7 @@ class Index(Document, frozen=True):
     tip: str | None
 
     def fault(self) -> str | None:
-        """Validate the version and integer ranges, and that `tip` is None exactly when `count` is 0."""
+        """Validate the version and integer ranges. `tip` must be None if and only if `count` is 0."""
         if self.version != 1:
             return f"unsupported ledger index version {self.version}"
         if (self.count == 0) != (self.tip is None):
@@ -170,7 +170,7 @@ def digest(document: Document) -> str:
 
 
 def key_digest(to: str, key: str) -> str:
-    """Return the digest of a recipient and an idempotency key, which is used as the name of the key's file.
+    """Hash a recipient and an idempotency key. The digest names the file `keys/<digest>.json`.
 
     The sender is not included, because each sender has its own ledger.
     """

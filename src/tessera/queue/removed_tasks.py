@@ -62,7 +62,7 @@ def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> s
 
 
 def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
-    """Return the idempotency key hashes in `hashes` that belong to results of removed tasks."""
+    """Given hashes of idempotency keys, return those already used to submit a task that is now removed."""
     if not hashes or not _has_removals(tx):
         return set()
     keys = json_text([[digest, None, 0] for digest in hashes])
@@ -146,9 +146,9 @@ def key_lookups(keys: Sequence[str]) -> str:
 def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool) -> Receipt:
     """Return the original receipt when a submit is repeated after retention has removed the task.
 
-    Raise `IdempotencyConflict` if the idempotency key belongs to another task, whether or not that task was
-    removed. `is_taken` says that the key belongs to a task that still exists. Raise `StaleLease` if the key
-    was never used.
+    Raise `IdempotencyConflict` if another task used the idempotency key. This function checks the removed
+    tasks, and the caller sets `is_taken` if an existing task used the key. Raise `StaleLease` if the key was
+    never used.
     """
     assert request.idempotency_key is not None
     rows = visible(tx, caller, request.task_id)

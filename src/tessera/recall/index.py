@@ -90,8 +90,8 @@ def needs_backfill(tx: Transaction) -> bool:
 def catch_up(tx: Transaction, runtime: Runtime) -> int:
     """Index the next batch of records or objects that were stored before an upgrade, in key order.
 
-    The reaper runs this as background maintenance. The return value is the number of tasks reaped, which is
-    always 0 here.
+    This runs as background maintenance. It always returns 0, because its caller expects the number of overdue
+    tasks that were processed.
     """
     row = tx.one("catch_up_from")
     if row is None:
@@ -193,7 +193,7 @@ def _index_noun(tx: Transaction, noun: NounRow) -> None:
 def _index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
     """Index a record that describes a saved step (reflex) or a dead task.
 
-    `text` is None if the record's value is not valid for that purpose. The index row is then kept, with empty
+    `text` is None if the record is not a valid description of either. The record is then indexed with empty
     text.
     """
     params = dict(store=store, key=key, warns=warns)

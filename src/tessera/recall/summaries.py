@@ -49,8 +49,8 @@ def tokens(title: str, summary: str) -> int:
 def score(share: float, rank: float, best: float) -> float:
     """Score a search result from 0 to 1.
 
-    `share` is the fraction of query terms that the result matches. `rank` is the result's rank from the
-    index, and `best` is the highest rank among all results.
+    `share` is the fraction of query terms that the result matches. `rank` is the relevance that the search
+    index gave the result (higher is better), and `best` is the highest relevance of any result.
     """
     return round(share * (0.5 + 0.5 * (rank / best if best > 0 else 1.0)), 4)
 

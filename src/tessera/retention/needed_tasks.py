@@ -64,7 +64,8 @@ class NeededTasks:
     def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
         """Return True if removing this task would hide that an earlier task was requeued.
 
-        This task is then the latest successor of the earlier task, and the earlier task is not in `removed`.
+        For example, task A died and was requeued as B. If B is removed while A remains, A looks as if nobody
+        had requeued it. `removed` holds the serials (row ids) of the tasks that are being removed.
         """
         members = self.lineages.members(serial)
         last = max((member.serial for member in members if member.state != CANCELLED), default=None)

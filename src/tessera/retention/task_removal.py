@@ -149,9 +149,10 @@ def _save_receipts(
 ) -> list[str]:
     """Add the receipts of the tasks in `to_remove` to the Merkle tree.
 
-    If a task's last result does not record the task's final state, a leaf for that state is added too.
-    Returns the ids of the tasks whose receipts were already in the tree because their outputs were removed
-    earlier.
+    A task's final state gets its own leaf, unless the task's last result already records that state.
+
+    Some receipts are already in the tree, because their outputs were removed earlier. Skip those receipts,
+    and return the ids of their tasks.
     """
     by_task: dict[int, list[KeptResult]] = {}
     for result in results:

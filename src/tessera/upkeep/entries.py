@@ -65,10 +65,7 @@ class TaskProgress(Model, frozen=True):
 
 
 class TaskEntry(Model, frozen=True, tag="task"):
-    """An exported task, including the state that its next worker needs.
-
-    `waits_for` says what the task waits for.
-    """
+    """An exported task, including the state that its next worker needs."""
 
     task_id: TaskId
     queue: Name
@@ -222,9 +219,9 @@ class RemovedReceipt(Model, frozen=True):
 
 
 class Tombstone(Model, frozen=True):
-    """The record that warns agents about work similar to a dead task.
+    """A record that describes a dead task, to warn agents who are about to try similar work.
 
-    `words` are taken from the task's brief, and let searches find the record.
+    `words` holds search terms from the task's brief.
     """
 
     value: Document
@@ -245,7 +242,7 @@ class RemovedEntry(Model, frozen=True, tag="removed"):
 
 
 class CostEntry(Model, frozen=True, tag="cost"):
-    """The total cost of one day's model jobs for one worker and model. It covers only removed tasks."""
+    """What one worker spent on one model in one day, for tasks that retention has since removed."""
 
     queue: Name
     day: str
@@ -281,7 +278,7 @@ class PauseEntry(Model, frozen=True, tag="pause"):
 
 
 class ScheduleEntry(Model, frozen=True, tag="schedule"):
-    """An exported schedule. Its scheduled runs have been processed up to the time `settled_at`."""
+    """An exported schedule. All runs that were due by `settled_at` have been handled."""
 
     name: Name
     task: Document
@@ -363,7 +360,10 @@ def read_entry(document: bytes) -> Entry:
 
 
 def conflict_name(entry: Sequenced) -> str:
-    """Return the name that an import uses for a feed or object in `passed_over` and `conflicts`."""
+    """Return the name under which an import tracks a skipped or conflicting feed or object.
+
+    For example: `feed findings` or `object reports/a.pdf`.
+    """
     return f"object {entry.bucket}/{entry.key}" if isinstance(entry, ObjectEntry) else f"feed {entry.feed}"
 
 

@@ -71,9 +71,10 @@ class Records:
 
 
 def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
-    """Plan the write of a tombstone: the record that warns agents about work similar to a dead task.
+    """Plan the write of a tombstone, a record that describes a dead task.
 
-    `words` are taken from the task's brief, and let searches find the record.
+    Tombstones warn agents who are about to try similar work. `words` holds search terms from the task's
+    brief.
     """
     row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
     plan.add("insert_record", row)

@@ -229,8 +229,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
     """Return True if a repeated send names an endpoint that has not ended.
 
-    Only such a send can ask to move the wake. A send that names an ended endpoint merely repeats the request
-    that was made before the wake moved.
+    Only such a send can be a request to move the wake. For example, a wake was sent to endpoint A and moved
+    to B when A ended. Another send to A just repeats the original request.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

@@ -49,7 +49,7 @@ Run = Callable[..., Awaitable[Any]]
 
 
 class WriterGate:
-    """The `Gate` that lets a delivery attempt continue only while it holds its lease and has time left."""
+    """The `Gate` for one delivery attempt. It stops the attempt if the lease is lost or time runs out."""
 
     def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
         self._run, self._runtime, self._delivery = run, runtime, delivery
@@ -74,7 +74,7 @@ class WriterGate:
 
 
 class Dispatcher:
-    """The scheduler that starts a writer, a background delivery task, for each endpoint that has wakes due.
+    """Starts a background task (a "writer") to deliver each endpoint's wakes when they are due.
 
     `run` is a function that executes a store operation.
     """
@@ -143,7 +143,7 @@ class Dispatcher:
                 await self._run(deliveries.acknowledge, ack)
 
     def record_hook_event(self, endpoint_id: str, hook_event: str) -> None:
-        """Note whether a hook event shows the agent asking for permission, and recheck its endpoint soon."""
+        """Remember whether the agent is now asking for permission, and have its endpoint rechecked soon."""
         self._blocked.pop(endpoint_id, None)
         if hook_event == "permission":
             self._blocked[endpoint_id] = self._runtime.elapsed_us()

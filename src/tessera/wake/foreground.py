@@ -58,7 +58,7 @@ _WITH_VALUE: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Discipline:
-    """A terminal's line discipline settings and input queue state."""
+    """A terminal's input settings (its "line discipline"), and whether it has unread input."""
 
     cooked: bool = False  # Canonical mode: the kernel buffers whole lines.
     echoes: bool = False

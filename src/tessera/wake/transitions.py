@@ -52,7 +52,7 @@ def claimed(row: MessageRow, now: int, lease_id: str) -> MessageRow:
 
 
 def put_back(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Release a wake's lease and take back the counted attempt.
+    """Release a wake's lease without counting the attempt.
 
     Use this when no text reached the endpoint.
     """
@@ -148,7 +148,10 @@ def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
 
 
 def may_rebind_from(endpoint: EndpointRow | None, now: int, ttl_ms: int) -> bool:
-    """Return True if an endpoint has ended or been stale for over `ttl_ms`, so that its wakes may move."""
+    """Return True if an endpoint's wakes may move to another endpoint.
+
+    They may move once the endpoint has ended, or has been stale for more than `ttl_ms`.
+    """
     if endpoint is None or endpoint.state in states.ENDED:
         return True
     away = endpoint.away_since

@@ -86,7 +86,7 @@ class TypingAttempt:
     def wait_us(self, now_us: int) -> int:
         """Return how many microseconds to sleep after a `WAIT` action.
 
-        The sleep is shorter just after a paste, and it ends by the time the first Enter is due.
+        The sleep is shorter just after a paste. It never delays the first press of Enter.
         """
         if self._entered_us is None and self._proven_us is not None:
             return max(0, min(POLL_US, self._proven_us + self._pause_us - now_us))

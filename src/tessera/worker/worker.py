@@ -32,9 +32,9 @@ class Worker:
     """A worker that claims tasks from one or more queues and runs a handler for each.
 
     A handler is called with the `Lease` and a `Context`. An `async` handler runs on the worker's event loop.
-    A synchronous handler runs in its own thread. The worker sends heartbeats while the handler runs, and then
-    acts on the
-    outcome:
+    A synchronous handler runs in its own thread. The worker sends heartbeats while the handler runs.
+
+    When the handler ends:
 
     - A return value is submitted as the task's output, with the idempotency key `TASK:TOKEN`.
     - A returned `Split`, `Park` or `Release` splits, parks or releases the task.

@@ -24,8 +24,8 @@ def queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
 def tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
     """Return task ids to suggest, each with the task's state and title as its description.
 
-    Pages of tasks are searched newest first, until a page has an id that starts with `prefix` or the search
-    limit is reached. The last page read is returned unfiltered.
+    Reads pages of tasks, newest first, until an id starts with `prefix` or the search limit is reached.
+    Returns the whole last page, which the caller must filter by `prefix`.
     """
     page = store.find_tasks(limit=PAGE_MAX)
     for _ in range(TASKS_SCANNED_MAX // PAGE_MAX - 1):

@@ -240,10 +240,11 @@ def _merged(first: Any, second: Any) -> Any:
 
 
 def _take_prefixes(store: Tessera, skipped: dict[str, str]) -> list[str]:
-    """Find the keys of `skipped` that are unique prefixes of task ids, and return the full ids.
+    """Expand the abbreviated task ids in `skipped`, and return the full ids.
 
-    `skipped` maps each id that the user gave to the reason why it was skipped, and is modified in place. A
-    unique prefix is removed. For an ambiguous prefix, the reason is replaced by a list of the matching tasks.
+    `skipped` maps each id that the user typed to the reason why it was skipped. This function removes the
+    entries that it expands. If an abbreviation matches several tasks, its reason becomes a list of those
+    tasks.
     """
     task_ids = []
     for prefix in list(skipped):

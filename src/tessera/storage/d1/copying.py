@@ -29,7 +29,7 @@ _IS_COPIED: Final = f"exists (select 1 from holds where hold = {Hold.COPYING:d} 
 
 
 def copy(database: Database, target: SqliteTarget, on_progress: ProgressCallback) -> None:
-    """Copy all rows of a store into a new file, as of the end of the copy."""
+    """Copy all rows of a store into a new file, including rows that change during the copy."""
     with held(database, Hold.COPYING):
         database.ask([*_drop_triggers(), BoundStatement(_CHANGES), *_create_triggers()])
         try:
@@ -86,9 +86,9 @@ def _put(target: SqliteTarget, table: Table, page: list[Row]) -> None:
 
 
 def _create_triggers() -> Iterator[BoundStatement]:
-    """Yield statements that create the triggers that record changed rows.
+    """Yield `create trigger` statements. The triggers record which rows change.
 
-    The triggers fire only while the store's `COPYING` lock is held and has not expired.
+    They fire only while the store's `COPYING` lock is held and has not expired.
     """
     for table in tables():
         into = f"insert into changes (name, {', '.join(_KEY[: len(table.key)])})"

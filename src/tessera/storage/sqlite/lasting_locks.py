@@ -197,10 +197,13 @@ class LastingLocks:
     def close(self, last: apsw.Connection | None = None) -> None:
         """Release the locks, close the last connection, then close the files.
 
-        On close, SQLite removes its -wal and -shm files only if no other process has the store open. SQLite
-        would mistake our locks for another process's, so they must be released first. Before that, SQLite's
-        own POSIX locks are retaken, in case they were lost. Our locks are released explicitly, not by closing
-        their descriptors, because a child process that is just starting may still share the descriptors.
+        When SQLite closes a store, it removes the -wal and -shm files unless another process has the store
+        open. For that check to work, this method does two things first:
+
+        - It retakes SQLite's own POSIX locks, in case they were lost.
+        - It releases our locks, which SQLite would mistake for another process's.
+
+        Closing our descriptors might not release the locks, because a new child process may still share them.
         """
         for file, span in ((self._store, _OPEN), (self.index, _INDEX)):
             if file is not None:
@@ -212,7 +215,7 @@ class LastingLocks:
         self.forget()
 
     def forget(self) -> None:
-        """Close the file descriptors without unlocking, so that a process sharing them keeps the locks."""
+        """Close the file descriptors without unlocking. After a fork, the other process keeps the locks."""
         if self._header is not None:
             self._header.close()
         if self.index is not None:
@@ -290,8 +293,10 @@ def _has_log(path: str) -> bool:
 def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
     """Block checkpoints during a `with` block, so that they cannot overwrite a reader's snapshot.
 
-    SQLite's own read lock is lost if other code in this process closes the store's files. Does nothing if
-    `locks` is None, because this process then has no other connection that could cause that loss.
+    SQLite's read lock normally protects the snapshot. But that lock is lost if other code in this process
+    closes the store's files.
+
+    Does nothing if `locks` is None: this process then has no other connection that could close the files.
     """
     if locks is None:
         yield
@@ -305,9 +310,10 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
 
 
 def name_lock_offset(path: str) -> int:
-    """Return the offset of the byte to lock in the database file to show which -shm file is in use.
+    """Return the offset of a byte in the database file that stands for the -shm file next to `path`.
 
-    The offset is derived from the inode of the -shm file next to `path`.
+    Each process locks this byte. The offset comes from the -shm file's inode, so a process that opened the
+    store under another name locks a different byte and can be detected.
     """
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))

@@ -218,9 +218,9 @@ class LoopEngine:
         return self._low_priority if job.low_priority else self._queue
 
     def _run_queued(self, number: int) -> None:
-        """Run up to `number` queued operations, at most one transaction's worth.
+        """Run up to `number` queued operations, but no more than fit in one transaction.
 
-        A quarter of the slots is reserved for low-priority operations, so that they cannot starve.
+        Low-priority operations may use at least a quarter of the batch, so that they cannot starve.
         """
         number = min(number, BATCH_OPERATIONS_MAX)
         low_priority = min(len(self._low_priority), max(number - len(self._queue), number // 4))

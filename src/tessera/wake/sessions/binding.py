@@ -99,11 +99,12 @@ def _process_of(row: EndpointRow) -> int | None:
 
 
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
-    """Return True if wakes for the endpoint `terminal` should go through the session's own message channel.
+    """Return True if wakes for `terminal` should be sent directly to the session that runs in it.
 
-    This is True for tmux and pty endpoints, and False for a command or file endpoint that the user chose. It
-    is also True for an endpoint named after the session, because older versions registered Codex sessions
-    that way, as command endpoints.
+    This is True for tmux and pty endpoints. It is False for a command or file endpoint that the user chose.
+
+    Older versions registered each Codex session as a command endpoint with the session's name. The user did
+    not choose those endpoints, so the result is True for them too.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
@@ -158,10 +159,9 @@ def _step(
 
 
 def _write(tx: Transaction, step: _Step) -> None:
-    """End a session's old endpoints, store its current endpoint and move wakes there, as `step` plans.
+    """Apply `step`: end the session's old endpoints, save its current endpoint and move the wakes to it.
 
-    Wakes that the same agent process may already have received are not moved. `_step` leaves them out of the
-    plan.
+    `step` leaves out any wake that this agent process may already have received.
     """
     endpoint_id = step.endpoint.endpoint_id
     for row in step.ending:

@@ -30,10 +30,10 @@ _TERMINAL_VARIABLES: Final = frozenset({"TMUX", "TMUX_PANE", ENDPOINT_VARIABLE})
 
 
 def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the hook's environment without variables that may describe another terminal.
+    """Return the hook's environment, without the terminal's variables if the Codex server ran the hook.
 
-    One Codex server serves several terminals. The hooks that it runs inherit the environment of the terminal
-    that started the server, which may not be this session's terminal.
+    One Codex server serves several terminals. Its hooks inherit the environment of whichever terminal started
+    the server, so those variables may describe the wrong terminal.
     """
     agent = _agent()
     if agent is None or _SERVER not in running_programs.words(agent):

@@ -125,7 +125,10 @@ class Server:
         return _convert(self._call("thread/read", threadId=thread_id, includeTurns=False), _Read).thread
 
     def terminal_port(self, thread_id: str) -> int | None:
-        """Return the port on which a conversation's terminal serves its tools, or None if unreported."""
+        """Return the port of the Codex terminal that shows a conversation, or None if Codex reports none.
+
+        Each terminal runs an MCP server on its own port, so the port identifies the terminal's process.
+        """
         try:
             value = self._list(
                 "mcpServerStatus/list",

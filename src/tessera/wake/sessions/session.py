@@ -61,7 +61,7 @@ class Program(Protocol):
         """
 
     async def deliver(self, session: Session, message_id: str, text: str) -> Result:
-        """Send already framed text to the session once.
+        """Make one attempt to send a wake to the session. `text` already has its header and closing line.
 
         Failures of the agent program are returned as outcomes, not raised:
 
@@ -72,8 +72,8 @@ class Program(Protocol):
         """
 
     async def taken(self, session: Session, message_ids: Iterable[str]) -> set[str]:
-        """Return the ids in `message_ids` that reached the model, according to a transcript or the like.
+        """Return the ids in `message_ids` of the wakes that the agent's model has received.
 
-        Returns an empty set if the program keeps no such record. The service calls this repeatedly until the
-        wakes are acknowledged.
+        The evidence is the program's own record, such as a transcript. Returns an empty set if the program
+        keeps none. The service calls this repeatedly until the wakes are acknowledged.
         """
