@@ -351,7 +351,7 @@ class LocalTransport:
         return self._keeper()
 
     def close(self) -> None:
-        """Close the storage engine, and the ordered log that decides lite claims."""
+        """Close the storage engine and the log that records the claims of `tessera lite`."""
         self._engine.close()
         self._log.close()
 

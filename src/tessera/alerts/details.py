@@ -120,11 +120,9 @@ def question_details(row: UnalertedQuestion) -> Question:
 
 
 def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied]) -> Dead:
-    """Return an alert's details with the dead tasks in `rows` added.
+    """Return a copy of an alert's details that also includes the dead tasks in `rows`.
 
-    All the tasks failed with the same `cause`.
-
-    If `details` is None, new details are created.
+    All of the tasks failed with the same `cause`. Pass None as `details` for a new alert.
     """
     if details is None:
         details = Dead(cause, without_secrets(error_summary(rows[0].error)), {}, [], rows[0].at)
@@ -144,7 +142,7 @@ def question_subject(row: UnalertedQuestion) -> str:
 
 
 def dead_subject(cause: str) -> str:
-    """Return the string that identifies the alert for the dead tasks that share one error cause."""
+    """Return the string that identifies a dead-task alert. There is one such alert per error cause."""
     return f"dead {cause}"
 
 

@@ -40,7 +40,8 @@ class RetryPolicy(Struct, frozen=True):
         """Return the seconds to wait before retrying a failed request, or None to give up.
 
         Give up if no retries are left, if the error is permanent, or if the service asks for too long a wait.
-        Also give up on a request that is not idempotent (`repeatable`) and may already have taken effect.
+        If the request may already have taken effect, retry only if `repeatable` says that it is safe to send
+        twice.
         """
         is_temporary = isinstance(error, Unavailable | RateLimited)
         if tried > self.retries or not is_temporary or not (error.definite or repeatable):

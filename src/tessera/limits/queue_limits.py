@@ -121,10 +121,10 @@ def check_pause_length(caller: Caller, seconds: float) -> None:
 
 
 def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
-    """Return what to pause when a worker releases a task and asks for a pause, as (kind, resource) pairs.
+    """Choose what to pause when a worker releases a task and asks for a pause.
 
-    If `resource` is given, pause that resource. Otherwise pause the task's shared resources. If the task has
-    no shared resources, pause its kind.
+    The choice is `resource` if given, otherwise the task's shared resources, or the task's kind if it has
+    none. Return (kind, resource) pairs in which the unused half is an empty string.
     """
     shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
     return [("", name) for name in shared] or [(task.kind, "")]
@@ -178,7 +178,7 @@ def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause])
 
 
 def settle(tx: Transaction, queue: int, due: list[LimitStateRow]) -> None:
-    """Clear expired pauses and rate limit windows, so that claims consider the blocked tasks again."""
+    """Clear expired pauses and rate limit windows, so that the tasks they blocked can be claimed."""
     for row in due:
         tx.write("end_pause", queue=queue, resource=row.resource, kind=row.kind, now=tx.now)
         if row.resource:

@@ -38,7 +38,7 @@ class ReadyTask(reservations.Requesting, Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """A task group that has gained a claimable task and must be made visible to claims."""
+    """A task group to open, because one of its tasks has become claimable. Claims read only open groups."""
 
     queue: int
     kind: str
@@ -57,9 +57,10 @@ class Known(Struct, frozen=True, order=True):
 
 
 class Freed(Struct, frozen=True):
-    """The amounts to subtract from a resource's usage because leases have ended.
+    """How much of a resource was freed when leases ended.
 
-    `limit` is the maximum number of waiting task groups to make visible to claims again.
+    The counts are subtracted from the resource's usage. Up to `limit` task groups that wait for the resource
+    are then reopened.
     """
 
     queue: int
@@ -71,9 +72,10 @@ class Freed(Struct, frozen=True):
 
 
 def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
-    """Find the queues whose `limited` level must be raised because new tasks use resources or locks.
+    """Find the queues whose claims need extra checks, because the `new` tasks use resources or locks.
 
-    The level decides which checks a claim runs. Return (queue, required level) pairs.
+    A queue's `limited` column is a level that tells claims which checks to run. Return a (queue, required
+    level) pair for each queue whose level is too low.
     """
     needed: dict[int, int] = {}
     for task in new:
@@ -88,7 +90,10 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
 
 
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
-    """Raise the `limited` level of each queue, given the (queue, level) pairs that `unlimited` returned."""
+    """Turn on extra claim checks by raising each queue's `limited` level.
+
+    `queues` holds the (queue, level) pairs from `unlimited`.
+    """
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)
 
@@ -106,7 +111,7 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 
 
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
-    """Make the task groups of newly claimable tasks visible to claims, and add the tasks' lock requests.
+    """Tell claims that these tasks can now be claimed: open their groups and request their locks.
 
     Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
     claimable task changes.
@@ -122,7 +127,7 @@ def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
 
 
 def freed(tx: Transaction, tasks: Iterable[reservations.Requesting]) -> None:
-    """Free the resources that tasks used under leases that have now ended.
+    """Free the resources of tasks whose leases have ended.
 
     Call this once per lease, in the transaction that ends the lease.
     """

@@ -21,9 +21,10 @@ CLAIMERS_TOOLS: Final = frozenset(("queues", "claim", "submit", "release", "resu
 
 
 def form(*, wide: bool, short: bool) -> Form:
-    """Return the name of the tool set that the options select.
+    """Return the name of a tool set: `core`, `all`, `short` or `short-all`.
 
-    `wide` adds further tools to the core worker tools. `short` selects the compact versions of the tools.
+    `wide` selects all the tools instead of only the core worker tools. `short` selects their compact
+    versions.
     """
     if short:
         return "short-all" if wide else "short"

@@ -289,7 +289,7 @@ class Mail:
         return verify.verify(self.catalog, subjects)
 
     def stuck(self, sender: str) -> abandon.AbandonedMessage:
-        """Preview the interrupted message that `abandon` would abandon.
+        """Return the sender's interrupted message without changing anything. This is a dry run of `abandon`.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -325,7 +325,8 @@ class Mail:
         """List all agents, including retired ones.
 
         Returns:
-            A snapshot with the agents in `subjects` and errors for unreadable declarations in `faults`.
+            A snapshot of the catalog. Its `subjects` field lists the agents. Its `faults` field has an error
+            for each agent declaration that could not be read.
         """
         return self.catalog.book()
 
@@ -399,14 +400,15 @@ class Mail:
     def migrate_ids(self) -> list[Subject]:
         """Assign a permanent id to each agent that lacks one.
 
-        The id is `<host>.<identity>`. A retired agent that shares that name with an active agent gets a new
-        UUIDv7 instead. An interrupted migration is safe to run again.
+        The id is `<host>.<identity>`. If a retired agent and an active agent would get the same id, the
+        retired agent gets a new UUIDv7 instead. An interrupted migration is safe to run again.
 
         Returns:
             The agents that changed.
 
         Raises:
-            AmbiguousAgent: It is unclear which agent keeps a shared name. Nothing was changed.
+            AmbiguousAgent: Several agents would get the same id, and it is unclear which should keep it.
+                Nothing was changed.
         """
         return change_agents.migrate_ids(self.catalog)
 

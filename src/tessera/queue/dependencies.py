@@ -17,7 +17,7 @@ from tessera.storage.port import Transaction
 
 
 class Waiter(Struct, frozen=True):
-    """A waiting task, with counts of how many of its children and dependencies are about to finish."""
+    """A waiting task. The two counts say how many of its children and dependencies are finishing now."""
 
     task: TaskRow
     children: int

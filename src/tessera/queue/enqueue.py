@@ -71,7 +71,7 @@ def enqueue_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Ta
 
 
 class NewTasks(Struct, frozen=True):
-    """A planned enqueue: the tasks to insert, and the task id to return for each spec."""
+    """The plan for an enqueue. `tasks` are the tasks to insert, and `task_ids` has one id per spec."""
 
     task_ids: list[str]
     tasks: list[NewTask]
@@ -170,7 +170,7 @@ def plan(
 
 
 def _differing_briefs(tx: Transaction, existing: dict[int, tuple[int, str]]) -> list[int]:
-    """Return the indexes of specs whose task is already stored with a different brief."""
+    """Find the specs that match an existing task but have a different brief. Return their indexes."""
     if not existing:
         return []
     stored = briefs.hashes(tx, list(existing))

@@ -41,9 +41,10 @@ _KEY_CONFLICT = "the idempotency key was used for another task: choose a differe
 
 
 class SubmitGroup:
-    """The tasks and stored results that the submits in one transaction refer to.
+    """Shared state for all the submits in one transaction.
 
-    Each submit sees the results of earlier submits in the transaction as if they were already stored.
+    It loads their tasks and any stored results up front. It also remembers each accepted submit, so that
+    later submits can see the result before it is written.
     """
 
     def __init__(self, tx: Transaction, requests: Sequence[tuple[Caller, Submit]]) -> None:
@@ -60,7 +61,7 @@ class SubmitGroup:
         self.removed = removed_tasks.under_keys(tx, new)  # results of removed tasks by idempotency key
 
     def add(self, planned: PlannedSubmit) -> None:
-        """Record a planned submit so that later submits see it as stored."""
+        """Remember an accepted submit, so that later submits in this transaction can see its result."""
         self.ended.append(planned)
         self.results[planned.result.idempotency_key] = planned.result
         self.submitted.add(planned.before.serial)

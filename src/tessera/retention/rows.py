@@ -52,10 +52,10 @@ class EndedTask(Row, frozen=True):
 
 
 class WaiterRow(Row, frozen=True):
-    """A group of tasks that are parents or dependents of the task `serial`.
+    """A summary of the tasks that wait for the task `serial`, as its parent or its dependents.
 
-    The tasks in a group share a queue and a state. `updated_at` is the latest update to any task in the
-    group.
+    There is one row for each combination of `queue`, `state` and `is_dismissed`. `updated_at` is the last
+    time that any of the row's tasks changed.
     """
 
     serial: int
@@ -99,10 +99,10 @@ class TaskRowCounts(Row, frozen=True):
 
 
 class Neighbour(Row, frozen=True):
-    """A task that is kept, but is related to tasks that are being removed.
+    """A task that stays in the store while some of its relatives are removed.
 
-    `children`, `dependencies` and `dependents` count the relatives that are being removed. `is_orphaned` is 1
-    if this task was created by requeuing a task that is being removed.
+    `children`, `dependencies` and `dependents` count those relatives. If this task is a requeued copy and the
+    original is being removed, `is_orphaned` is 1.
     """
 
     serial: int
@@ -134,7 +134,7 @@ class ReceiptLog(Row, frozen=True):
 
 
 class NodeRow(Row, frozen=True):
-    """The stored hash of a complete subtree."""
+    """A node of the Merkle tree of receipts, with the hash of the subtree below it."""
 
     level: int
     place: int
@@ -160,9 +160,10 @@ class OldFeed(Row, frozen=True):
 
 
 class VersionRange(Row, frozen=True):
-    """The version numbers that bound what can be removed from one record or object.
+    """The old versions of one record or object that retention can remove.
 
-    `oldest` is the oldest stored version. `latest` is the newest version created up to the retention cutoff.
+    They start at version `oldest` and end just before version `latest`. `latest` is the version that was
+    current at the retention cutoff.
     """
 
     key: str

@@ -68,7 +68,8 @@ class WaitingClaims:
     async def wait(self, caller: Caller, params: Claim, mark: int) -> Any:
         """Wait for a lease, or return an empty result after `params.wait_seconds`.
 
-        Cancel this call if the client disconnects. If a lease has just been acquired, it is then released.
+        Cancel this call if the client disconnects. Cancelling releases any lease that the claim has just
+        acquired.
         """
         loop = asyncio.get_running_loop()
         waiter = Waiter(caller, params, loop.create_future())
@@ -88,7 +89,7 @@ class WaitingClaims:
             self._leave(group, waiter)
 
     def on_commit(self, news: CommitSummary) -> None:
-        """Retry the claims that may find a task after a commit."""
+        """React to a commit by retrying the waiting claims that it may affect."""
         if news.foreign or any(type_ == "key_revoked" for type_, _ in news.events):
             self._broadcasts += 1
             self._offer_all(len(self._groups))
@@ -140,11 +141,10 @@ class WaitingClaims:
             self._offer(group)
 
     def _offer(self, group: Group) -> None:
-        """Retry the first claim in `group` that has no attempt in progress.
+        """Retry the first idle claim in `group`, a set of waiting claims that accept the same tasks.
 
-        A group consists of the waiting claims that accept the same tasks. If no attempt can start now, the
-        group is retried after a running attempt finishes. The running attempts are not enough, because they
-        may have read the store before the new task became claimable.
+        If no claim can be retried now, try again when a running attempt finishes. That attempt may have read
+        the store before the new task became claimable, so it could miss the task.
         """
         if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):

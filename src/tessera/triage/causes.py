@@ -53,10 +53,10 @@ def cause_of(error: str | None) -> str:
 
 
 def truncate_error(error: str, *, keep_end: bool = False) -> str:
-    """Shorten an error to the size that a task can store, without changing the error's cause id.
+    """Shorten an error to fit in a task, without changing its cause id (see `cause_of`).
 
-    Keeps the beginning of the text, or the end if `keep_end` is true. If the kept part alone would have a
-    different cause id, a header is added with the summary and cause id of the whole error.
+    Keeps the beginning of the text, or the end if `keep_end` is true. Cutting the text can change the cause
+    id. In that case, the result starts with a header that gives the original summary and cause id.
     """
     data = error.encode(errors="replace")
     if len(data) <= ERROR_BYTES_MAX:

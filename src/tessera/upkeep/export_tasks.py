@@ -237,13 +237,13 @@ class TaskPage:
 def removed(
     tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
 ) -> dict[int, RemovedEntry]:
-    """Return export entries for removed tasks, given a page of `leaves` from the Merkle tree of receipts.
+    """Return export entries for the tasks that retention removed.
 
-    A task is included if its last receipt is among `leaves`. The result is keyed by the leaf number of that
-    receipt.
+    `leaves` is a page of receipts from the Merkle tree. Each task is exported with the page that holds its
+    last receipt, and the result is keyed by that receipt's leaf number.
 
-    A task also has leaves if retention removed only its outputs. Such a task is skipped here, because its
-    receipts are exported with its results.
+    The tree also holds receipts of tasks that still exist and have only lost their outputs. Those tasks are
+    skipped here, because their receipts are exported with their results.
     """
     last = {
         removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues

@@ -21,7 +21,7 @@ from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant
 
 @dataclass(slots=True)
 class _Feed:
-    """The state that a feed will have once the entries planned so far are written."""
+    """A feed's state during an import, including changes that are planned but not yet written."""
 
     read_head: int = 0
     head: int = 0
@@ -50,7 +50,7 @@ class Feeds:
         return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
-        """Plan the import of a feed item, or of a jump in the feed's latest cursor.
+        """Plan the import of one entry, which either adds a feed item or only advances the feed's cursor.
 
         Return False if the store already has the item, or if the feed has already reached that cursor.
         """
@@ -93,7 +93,7 @@ class Feeds:
         feed.head = entry.cursor
 
     def close(self) -> None:
-        """Plan to save each changed feed's latest cursor, and to wake the readers that wait for items."""
+        """Finish the plan. For each changed feed, save its latest cursor and notify waiting readers."""
         plan = self._plan
         for name, feed in self._feeds.items():
             if feed.head != feed.read_head:

@@ -185,9 +185,10 @@ class ExportedRecord(RecordRow, frozen=True):
 
 
 class TaskDetails(Row, frozen=True):
-    """The data about a task that is stored in other tables.
+    """Extra data about a task, collected from other tables.
 
-    It covers related tasks, the schema of the awaited input, the unique key and the progress.
+    This includes the ids of related tasks, the unique key and the progress. If the task waits for input,
+    `input_schema` describes that input.
     """
 
     serial: int
@@ -207,10 +208,11 @@ class TaskDetails(Row, frozen=True):
 
 
 class ExportedLink(Row, frozen=True):
-    """A link from the task `serial` to the task `other`.
+    """A link from the task `serial` to the task `other`. `role` says what `other` is.
 
-    `role` is 0 if `other` is a dependency, and 1 if `other` is a child inherited through a requeue. `role` is
-    2 if `other` is a child or successor in a queue that is not being exported.
+    - 0: a dependency.
+    - 1: a child that the task took over when it replaced a requeued task.
+    - 2: a child of the task, or its requeued copy, in a queue that the export leaves out.
     """
 
     serial: int
@@ -250,16 +252,16 @@ class ExportedLeaf(Row, frozen=True):
 
 
 class LeafKey(Row, frozen=True):
-    """The hashed idempotency key of a removed task's result."""
+    """The hash of a result's idempotency key, kept after retention has removed the task."""
 
     leaf: int
     key: bytes
 
 
 class ExportedTombstone(Row, frozen=True):
-    """The record that warns agents about work similar to a dead task.
+    """A tombstone: a record that describes a dead task, to warn agents who try similar work.
 
-    `text` is its text in the search index.
+    `text` is what the search index holds for the record.
     """
 
     task_id: str
@@ -295,10 +297,10 @@ class NotExported(Row, frozen=True):
 
 
 class StoredPart(Row, frozen=True):
-    """A result, question, note, model job, input or edit that the store already has.
+    """A piece of task data that is already stored: a result, question, note, model job, input or edit.
 
-    `detail` is the receipt of a result, the time at which a question was answered, or the time at which a
-    model job was last updated.
+    The meaning of `detail` depends on `type`. For a result, it is the receipt. For a question, it is the time
+    of the answer. For a model job, it is the time of the last update.
     """
 
     type: str
@@ -318,9 +320,10 @@ class StoredVersion(Row, frozen=True):
 
 
 class PendingLink(Row, frozen=True):
-    """A link between two tasks that is created when the import finishes.
+    """A link between two tasks that the import cannot create yet.
 
-    The link has to wait because its target, a dependency or inherited child, comes later in the export.
+    The other task, a dependency or a child, comes later in the export. The import creates the link when it
+    finishes.
     """
 
     serial: int

@@ -87,7 +87,7 @@ def _message_id(line: bytes) -> str | None:
 
 
 def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
-    """Return the sequence number of the first wake in `message_ids` that exists in the store, or else 0."""
+    """Look up `message_ids` in order. Return the sequence number of the first wake found, or 0."""
     rows = (tx.one("message", message_id=message_id) for message_id in message_ids)
     return next((row.seq for row in rows if row is not None), 0)
 
@@ -119,8 +119,8 @@ def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]
 
     The request's idempotency key is the original wake's id, or a digest of the content if the line has no id.
 
-    A line that was itself written by a replay keeps the key that the replay used. `originals` holds those
-    keys, keyed by message id, so that a replay of a replay still uses the first wake's id.
+    Replayed wakes are captured too. If wake A was replayed as wake B, replaying B's line still uses A's id as
+    the key. This function tracks such chains in `originals`, which maps B's id to A's id.
 
     Raises `KeyError` or `TypeError` if the line is not a captured wake.
     """

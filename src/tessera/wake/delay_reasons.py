@@ -98,7 +98,7 @@ def explained(reason: str) -> str:
 def why(message: Mapping[str, Any]) -> str | None:
     """Return the reason why a wake has not been delivered, or None.
 
-    The failure of an earlier attempt is ignored if a later attempt wrote the wake to its endpoint.
+    Once an attempt has written the wake to its endpoint, earlier failures are no longer reported.
     """
     reason: str | None = message["deferred_reason"] or message["last_failure_reason"]
     is_undelivered = message["state"] in (states.PENDING, states.FAILED)

@@ -34,7 +34,8 @@ def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any
 def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
     """Return why a wake is waiting.
 
-    If a pending wake's endpoint has ended, report that instead of the stored reason.
+    This is normally the stored reason. If the wake is pending and its endpoint has ended, the reason names
+    the endpoint's state instead.
     """
     if row.state == states.PENDING:
         endpoint: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)

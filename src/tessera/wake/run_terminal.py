@@ -271,10 +271,10 @@ class Wrapper:
 
 
 def _reset_signals() -> None:
-    """Restore the default action of ignored signals in the child process, as in a new terminal.
+    """Make the child process stop ignoring signals, as if it had started in a new terminal.
 
-    Starting `wake run` with `nohup` or a shell's `&` makes it ignore some signals, and the child would
-    inherit that. The child must still respond to SIGHUP from `wake run` and to the user's Ctrl-C.
+    If `wake run` starts under `nohup` or with a shell's `&`, it ignores some signals, and the child inherits
+    that setting. But the child must respond to SIGHUP from `wake run` and to the user's Ctrl-C.
     """
     for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
         if signal.getsignal(number) is signal.SIG_IGN:

@@ -51,10 +51,10 @@ class Attempt:
         self._context.tell_stopping()
 
     def give_up(self, at_once: bool) -> None:
-        """Stop waiting for the handler, and allow the store only a short time to release the lease.
+        """Stop waiting for the handler, and set a short timeout for releasing the lease.
 
-        If the handler has already returned a result, the submit is still retried until the lease expires.
-        With `at_once`, the submit gets the same short time limit as a release.
+        If the handler has already returned a result, the worker keeps trying to submit it until the lease
+        expires. Pass `at_once` to apply the short timeout to that submit too.
         """
         self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
         self._context.tell_stopping()
@@ -177,7 +177,7 @@ class Attempt:
                 return await self._submit_success(output)
 
     async def _transition(self, request: Any, word: str) -> Report:
-        """Await a split, park or release. If the store rejects the request as invalid, fail the attempt."""
+        """Await a request to split, park or release the task. Fail the attempt if the request is invalid."""
         try:
             await request
         except (errors.InvalidRequest, errors.ScopeDenied, errors.Forbidden, errors.NotFound) as rejection:
@@ -204,9 +204,9 @@ class Attempt:
 
     @staticmethod
     def _hash(receipt: Receipt, output: Any) -> str:
-        """Compute the receipt hash for a successful submit of `output`, with `receipt`'s task id and token.
+        """Return the hash that `receipt` would have if it confirmed a successful submit of `output`.
 
-        If the hash differs from `receipt.sha256`, the receipt belongs to a different result.
+        If `receipt.sha256` differs, the receipt belongs to another result.
         """
         text = canonical(strict_json(output), "output", OUTPUT_BYTES_MAX)
         return receipt_hash(receipt.task_id, receipt.fencing_token, True, text, None)

@@ -36,9 +36,9 @@ def change(path: Path, after: str, *, yes: bool, emit: Any, note: str = "") -> N
 
 
 def remove_file(path: Path, below: Path, *, yes: bool, emit: Any) -> None:
-    """Remove a file that Tessera created, asking for confirmation unless `yes`.
+    """Remove a file that Tessera created. Ask for confirmation unless `yes` is true.
 
-    Empty parent directories are removed too, up to `below`.
+    Also remove its parent directories if they become empty, but only those inside the directory `below`.
     """
     if not path.exists():
         _report(emit, path, "nothing to change", changed=False)

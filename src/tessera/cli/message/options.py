@@ -101,9 +101,9 @@ def actor(as_: str | None) -> str:
 
 
 def subject(address: str | None, id_: str | None, as_: str | None) -> str:
-    """Return the agent that the command is about, as selected by the ADDRESS argument or `--id`.
+    """Return the agent named by the ADDRESS argument or by `--id`.
 
-    The default is the agent on whose behalf the command runs.
+    If neither is given, return the agent that runs the command (see `actor`).
     """
     ctx = click.get_current_context()
     has_as = ctx.get_parameter_source("as_") is ParameterSource.COMMANDLINE

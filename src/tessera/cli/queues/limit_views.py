@@ -26,7 +26,8 @@ def _limit(answer: models.QueueLimit) -> Renderable:
 def held_back(count: int) -> str:
     """Format a message that says how many ready tasks are held back by limits.
 
-    The store stops counting at `HELD_BACK_COUNTED_MAX`, so that count is shown with "At least".
+    The store stops counting at `HELD_BACK_COUNTED_MAX`. If `count` reaches that number, the message starts
+    with "At least".
     """
     least = "At least " if count >= HELD_BACK_COUNTED_MAX else ""
     return f"{least}{count} ready {'task is' if count == 1 else 'tasks are'} held back"

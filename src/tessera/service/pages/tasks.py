@@ -114,8 +114,8 @@ class Tasks(Handlers):
     ) -> models.TaskCount:
         """Count the matching tasks that a bulk action can change.
 
-        Normally these are the unfinished tasks. If the filter selects dead or cancelled tasks, the count
-        covers the tasks that have not been requeued or dismissed yet.
+        Normally this counts the unfinished tasks. If the filter selects dead or cancelled tasks, it counts
+        those that nobody has requeued or dismissed yet.
         """
         state = filters.get("state")
         if not request.caller.admin or not total.count or state in (*UNFINISHED, "done"):

@@ -45,7 +45,7 @@ class ReadAhead:
         self._previous[read.name] = read
 
     def likely_after(self, read: Read, params: Sequence[str], known: Container[Read]) -> list[Read]:
-        """Return the reads that are likely to follow `read`, except those that are `known`."""
+        """Predict the reads that will follow `read`. Leave out any that are already in `known`."""
         name = read.name
         window = self._window.get(name, _FIRST_READS)
         if name in self._window and name not in self._reduced:
@@ -61,12 +61,12 @@ class ReadAhead:
         return []
 
     def reduce(self, name: str) -> None:
-        """Predict half as many reads for a statement, because the last prefetch was too large for D1."""
+        """Prefetch half as many reads for a statement. Call this if a prefetch was too large for D1."""
         self._reduced.add(name)
         self._window[name] //= 2
 
     def _loops(self, read: Read, params: Sequence[str]) -> Iterator[Iterator[Read]]:
-        """Yield one iterator of predicted reads for each list that the operation may be looping over."""
+        """Guess which list the operation is looping over. Yield the predicted reads for each guess."""
         self._note_request("", self._requests)
         self._requests = ()
         previous = self._previous.get(read.name)
@@ -92,9 +92,10 @@ class ReadAhead:
                     yield _reads_after(read, varying, list(zip(*chosen, strict=True)))
 
     def _note_request(self, field: str, value: object) -> None:
-        """Index the contents of a request, recursively, as lists that the operation may loop over.
+        """Walk a request and collect the lists that the operation may loop over.
 
-        Structs are grouped by type. Integers and strings in lists are grouped by field name.
+        All structs of one type go into one list. Integers and strings from list fields go into one list per
+        field name.
         """
         if isinstance(value, Struct):
             self._lists[type(value)].append(value)
@@ -109,7 +110,7 @@ class ReadAhead:
 
 
 class _Items:
-    """A list of structs or of plain values, rearranged into columns with one column per field."""
+    """A list viewed as a table. Structs give one column per field, and plain values give a single column."""
 
     def __init__(self, items: list[Any]) -> None:
         self._columns: dict[str, Sequence[object]] = {"": items}
@@ -128,15 +129,16 @@ class _Items:
 
 
 def _item(value: object) -> object:
-    """Return `N` for a JSON array of one number, `"[N]"`. Return any other value unchanged."""
+    """Unwrap a JSON array of one number, so that `"[7]"` becomes 7. Return any other value unchanged."""
     found = _ONE_NUMBER.fullmatch(value) if isinstance(value, str) else None
     return value if found is None else int(found[1])
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
-    """Yield a copy of `read` for each of `items`, starting with the item that `read` itself refers to.
+    """Yield the reads that a loop over `items` would make, starting from the current read.
 
-    In each copy, the item's values replace the parameters at the positions listed in `varying`.
+    Each one is a copy of `read` with one item's values as parameters. `varying` lists the positions of the
+    parameters to replace.
     """
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:

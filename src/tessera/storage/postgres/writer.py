@@ -93,7 +93,7 @@ class Writer(Batching):
             self._name, self._number, self._generation = session.name, 0, -1
 
     def close(self) -> None:
-        """Delete the rows in `marks` that record this connection's commits, then close the connection."""
+        """Delete this connection's commit markers from the `marks` table, then close the connection."""
         pipeline, self.pipeline = self.pipeline, None
         if pipeline is not None:
             try:
@@ -166,7 +166,10 @@ class Writer(Batching):
     def _read_clock(
         self, locking: Sequence[PendingResult], not_before: int = 0, reads: Sequence[Read] = ()
     ) -> None:
-        """Read the clock after the queued locks are taken, and prefetch `reads` in the same round trip."""
+        """Send the pending lock statements, read the clock and prefetch `reads`, in that order.
+
+        All of this takes one round trip.
+        """
         queued = self._enqueue_named("opening", scripted=self.database.clock.scripted())
         prefetched = [(read, self.enqueue(self.prepared(read.name), read.values)) for read in reads]
         self.flush()
@@ -181,7 +184,7 @@ class Writer(Batching):
             self.cache.clear()
 
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-        """Run an operation, first processing any overdue work that it reports."""
+        """Run an operation. If it raises `Overdue`, process the overdue work and run the operation again."""
         tx = self._transaction
         backlog, job.backlog = job.backlog, None
         tx.passed_over = set() if backlog is None else backlog.passed_over
@@ -201,10 +204,10 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Run `step`, taking any missing locks and rerunning it until it reads only locked rows.
+        """Run `step` (an operation or a piece of overdue work), locking every row that it reads.
 
-        `step` is an operation or a step of overdue work. Three runs are enough for any number of rows. More
-        runs are needed only if other transactions change which rows the step reads.
+        If the step reads unlocked rows, lock them and run the step again. This takes at most three runs,
+        however many rows there are, unless other transactions change which rows the step needs.
         """
         tx = self._transaction
         for run in range(RELOCKS_MAX):

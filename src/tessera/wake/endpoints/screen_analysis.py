@@ -195,9 +195,9 @@ def presence(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[s
 
 
 def _is_placeholder_for(typed: str, texts: tuple[str, ...]) -> bool:
-    """Return True if `typed` is only a placeholder, such as `[Pasted text …]`, for one of `texts`.
+    """Return True if `typed` is just a placeholder like `[Pasted text …]` that stands for one of `texts`.
 
-    The placeholder must show that text's number of characters or lines.
+    A placeholder matches a text if it shows the text's length in characters or in lines.
     """
     if not _PLACEHOLDER.fullmatch(typed):
         return False
@@ -247,9 +247,9 @@ def _indent(text: str) -> int:
 
 
 def _continues(screen: Screen, first: int, caret: tuple[int, int]) -> bool:
-    """Return True if the rows from the prompt row, `first`, down to the cursor form one multi-line input.
+    """Return True if the cursor is in a multi-line input that starts at row `first`.
 
-    Each row after the first must be indented, or must follow a row that fills the screen's width.
+    Each later row, down to the cursor, must be indented or must follow a row that fills the screen's width.
     """
     edge = _indent(screen.text(first))
     for row in range(first + 1, caret[1] + 1):
@@ -272,7 +272,7 @@ def _draft_above(screen: Screen, caret: tuple[int, int], style: PromptStyle) -> 
 
 
 def _continues_below(screen: Screen, row: int) -> bool:
-    """Return True if the row below an empty prompt looks like the continuation of a draft."""
+    """Return True if the prompt's row is empty but the user seems to have typed text on the next row."""
     if row + 1 >= len(screen.rows):
         return False
     text = screen.text(row + 1)

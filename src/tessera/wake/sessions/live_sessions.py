@@ -41,9 +41,10 @@ def homes_of(name: str, program: Program, environ: Mapping[str, str]) -> set[Pat
 
 
 class LiveSessions:
-    """The current user's live sessions.
+    """Finds and tracks the running agent sessions of the current user.
 
-    `run` executes a store operation, and `run_blocking` runs any function on the store's thread.
+    The constructor takes two callables. `run` executes a store operation, and `run_blocking` calls any
+    function on the store's thread.
     """
 
     def __init__(
@@ -64,9 +65,9 @@ class LiveSessions:
         self._endpoints: dict[str, str] = {}  # Session name -> endpoint id.
 
     def add_home(self, program: str, home: Path) -> None:
-        """Include a configuration directory in future scans for sessions.
+        """Add a configuration directory to future scans for sessions.
 
-        Agents' hooks report these directories.
+        The directory comes from a hook that runs inside the agent.
         """
         homes = self._reported_homes.get(program)
         if homes is not None and home not in homes:
