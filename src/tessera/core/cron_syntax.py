@@ -66,9 +66,9 @@ def validate(cron: str) -> None:
 def reject_oversized_steps(cron: str) -> None:
     """Raise `InvalidRequest` if a step in a cron expression is larger than its field's range.
 
-    Such a step is misleading: `*/90` in the minute field would run every 60 minutes, not every 90. Call this
-    only for a valid expression that is not stored yet, because stored schedules with such a step must keep
-    running.
+    Such a step is misleading: `*/90` in the minute field would run every 60 minutes, not every 90. The
+    expression must otherwise be valid. Check only new expressions, because existing schedules with such a
+    step must keep running.
     """
     for field, (name, size, unit) in zip(normalized(cron).split(), _FIELDS, strict=True):
         if (step := _largest_step(field)) > size:

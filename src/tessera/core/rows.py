@@ -28,9 +28,10 @@ class OptionalText(Row, frozen=True):
 
 
 class Numbers(Row, frozen=True):
-    """A row with the highest number that a store has issued, its latest timestamp and its latest event.
+    """A row that shows how far a store's counters and clock have advanced.
 
-    `highest` is the maximum over event numbers, fencing tokens, result numbers, feed cursors and epochs.
+    `highest` is the largest number that the store has issued as an event number, fencing token, result
+    number, feed cursor or epoch. The other fields describe the store's latest timestamp and latest event.
     """
 
     highest: int

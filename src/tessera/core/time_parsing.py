@@ -52,12 +52,11 @@ def seconds(text: str) -> float:
 def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False) -> int:
     """Parse a point in time into milliseconds since 1970.
 
-    A date without a time means midnight. A time without a UTC offset is local time. A duration means that
-    long ago. A bare number is a Unix time in seconds or milliseconds.
+    A date without a time means midnight. A time without a UTC offset is local time. A duration counts back
+    from now, so `2h` means two hours ago. A bare number is a Unix time in seconds or milliseconds.
 
-    Raises `ValueError` for anything else, and for a number that was probably meant as a duration or as a date
-    without separators. With `any_integer`, an integer is accepted as a Unix time even if the time is before
-    1973 or after 9999.
+    Raises `ValueError` for anything else. A Unix time before 1973 or after 9999 is rejected too, because the
+    user probably meant a duration or a date. With `any_integer`, such a time is accepted if it is an integer.
     """
     text = text.strip()
     if _NUMBER.fullmatch(text) and not _COMPACT_DATE.fullmatch(text):

@@ -29,9 +29,10 @@ Group = TypeVar("Group", bound=GroupRow)
 
 
 class Hold(Struct, frozen=True):
-    """A block on all tasks that use `resource` in one way.
+    """The reason why some tasks cannot start: they must wait for `resource`.
 
-    `mark` says which way, such as shared use or an exclusive lock (see `resources.py`).
+    `mark` says which tasks must wait. For example, `ALONE` means the tasks that need an exclusive lock on the
+    resource (see `resources.py`).
     """
 
     resource: str
@@ -41,19 +42,20 @@ class Hold(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The value to store in the `held` column of a task group that this block stops.
+        """The name of what the blocked task groups wait for, as stored in their `held` column.
 
-        For shared use that no reservation blocks, the value is the resource name. Otherwise it is
-        `resource*mark`, the name of a waiting list that is kept in claim order.
+        Groups that need shared use of `db` wait for `db`. Groups that need any other use, or that wait behind
+        a reservation, join a waiting list named `resource*mark`, such as `db*!`. A waiting list is kept in
+        claim order.
         """
         return self.resource if self.mark == TOGETHER and not self.after else f"{self.resource}*{self.mark}"
 
     @property
     def needle(self) -> str:
-        """The substring to search for in a task's `uses` column to find out whether this block applies.
+        """The text that a query looks for in the `uses` column to find the blocked tasks, such as `,"+db"`.
 
-        The substring starts with a comma. To match the first entry too, the query replaces the column's
-        opening `[` with a comma.
+        The text starts with a comma. The query replaces the column's opening `[` with a comma, so that the
+        first entry can match too.
         """
         return "," + json_text((INSIDE if self.mark == USED_INSIDE else self.mark) + self.resource)
 
@@ -78,7 +80,7 @@ class Capacity:
     def read(self, groups: Sequence[GroupRow]) -> list[str]:
         """Load the usage of the resources that the task groups need.
 
-        Return the names of the newly requested resources.
+        Return the names of the resources that were not loaded before this call.
 
         On PostgreSQL, only the first read waits for locked rows. Later reads skip locked rows, because taking
         locks out of order could deadlock.
@@ -114,9 +116,9 @@ class Capacity:
         return [group for group, hold in zip(groups, holds, strict=True) if group.head and hold is None]
 
     def skip(self) -> str | None:
-        """Encode the blocks in `skipped` as JSON for the SQL parameter `skip`.
+        """Return the SQL parameter `skip`, which tells a query which blocked task groups to leave out.
 
-        Return None if there are none.
+        The value is `self.skipped` as JSON, or None if that list is empty.
         """
         return json_text([(hold.needle, hold.after) for hold in self.skipped]) if self.skipped else None
 
@@ -133,20 +135,20 @@ class Capacity:
         return self._hold(name, mark, NEVER_US, rank) if rank < group.head else None
 
     def last_admitted(self, uses: str) -> str:
-        """Return the highest rank (position in claim order) at which a task with these resources may start.
+        """Return the rank (position in claim order) of the first reservation that conflicts with `uses`.
 
-        Later tasks must wait, because an earlier task has reserved a lock. Call this only for a task group
-        that the current usage of its resources does not block.
+        Tasks that come later and need these resources must wait behind it. Return `LAST` if no
+        reservation is in the way. Call this only if the resources themselves are available.
         """
         return self._first_request(uses)[0]
 
     def opens_at(
         self, targets: Sequence[tuple[str, Target]], tried: Mapping[Target, Usage] | None = None
     ) -> int:
-        """Return the earliest time at which all the given limits allow a task to start, or 0 for now.
+        """Return the earliest time at which all of `targets` allow a task to start, or 0 for now.
 
-        Each target is the queue, a kind or a resource. If `tried` has a usage for a target, that usage
-        replaces the current usage.
+        A target is the queue, a kind or a resource. `tried` holds simulated usage for some targets, and takes
+        precedence over their real usage.
         """
         latest = 0
         for mark, target in targets:
@@ -165,9 +167,9 @@ class Capacity:
         return min(((self.reservations.first(*used), *used) for used in marked), default=(LAST, "", ""))
 
     def _in_use(self, uses: str) -> Hold | None:
-        """Return the block caused by the resource in `uses` that stays unavailable the longest.
+        """Return a `Hold` if a resource in `uses` is unavailable, otherwise None.
 
-        Return None if all the resources are available.
+        If several are unavailable, choose the one with the longest wait.
         """
         hold = None
         for mark, name in resources.marked(uses):
@@ -177,18 +179,20 @@ class Capacity:
         return hold
 
     def _hold(self, name: str, mark: str, until: int, after: str = "") -> Hold:
-        """Build a `Hold` for one way of using a resource.
+        """Build the `Hold` that makes tasks wait for the resource `name`.
 
-        `INSIDE` is replaced by `USED_INSIDE`, so that tasks with either mark wait in the same list. During a
-        pause the two stay separate, because a pause blocks only `INSIDE`.
+        The resource can be a parent, such as `src` for `src/api`. A lock on `src` blocks both the tasks that
+        lock `src/api` (`INSIDE`) and the tasks that share it (`USED_INSIDE`), so they all wait in the
+        `USED_INSIDE` list. A pause on `src` blocks only the tasks that lock `src/api`, so the mark stays
+        `INSIDE`.
         """
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:
-        """Return True if queries may filter out blocked task groups by searching for `hold.needle`.
+        """Return True if a text search for `hold.needle` finds only task groups that are really blocked.
 
-        That is unsafe for the mark `INSIDE`. The search would also match `USED_INSIDE`, which a pause does
-        not block.
+        The search finds too much when the mark is `INSIDE`. For example, a pause on `src` blocks tasks that
+        lock `src/api` but not tasks that share it. Both have `/src` in their `uses` column.
         """
         return hold.mark != INSIDE
 

@@ -56,7 +56,7 @@ def has_lock(uses: str | None) -> bool:
 
 
 def named(uses: str | None, mark: str) -> list[str]:
-    """Return the resources in a `uses` column that are used in one way, such as shared (`mark=TOGETHER`)."""
+    """Return the resources in a `uses` column that have the given mark, such as `TOGETHER` for shared use."""
     return [] if uses is None else [name for name_mark, name in marked(uses) if name_mark == mark]
 
 

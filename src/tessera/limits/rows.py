@@ -7,7 +7,7 @@ from tessera.queue.rows import ReadyRow
 
 
 class GroupedRow(ReadyRow, frozen=True):
-    """The first task of a task group, with all the data that a claim for one task needs to lease it."""
+    """The first task of a task group, with enough extra data to claim it without searching further."""
 
     task_group: int
     is_second: int  # 1 if a task without resources comes first

@@ -1,9 +1,11 @@
 """Find the tasks that may start now in a queue that has limits or locks.
 
-Tasks that use resources are read in groups of similar tasks (see `task_groups.py`). When a group is blocked,
-it is *closed*: claims skip the group until it is *reopened*. The group's `held` column stores a key that says
-what the group is waiting for. The key is either a resource name or the name of a *wait line*
-(`resource*mark`). A wait line is a list of the groups that are waiting for a lock, kept in claim order.
+Tasks that use resources are read in groups of similar tasks (see `task_groups.py`). A blocked group is
+*closed*, which means that claims skip it. It is *reopened* when it may be able to start again.
+
+A closed group's `held` column says what the group is waiting for. The value is either a resource, such as
+`db`, or a resource and a mark, such as `db*!` (see `resources.py`). The second form names a waiting list, or
+*wait line*, which keeps the groups that wait for a lock in claim order.
 
 Why: docs/decisions/limits.md
 """
@@ -110,9 +112,12 @@ def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
 class Scan(Struct, frozen=True):
     """The result of one search for tasks that may start.
 
-    `tasks` is in claim order. `depth` is the maximum number of task groups that the search could return, and
-    `whole` is true if the search saw every group. `cut` has the last task read from each group that may
-    contain more tasks. Outside those groups, no unread task has a priority higher than `floor`.
+    Attributes:
+        tasks: The tasks found, in claim order.
+        depth: The maximum number of task groups that the search could return.
+        whole: True if the search saw every group.
+        cut: For each group that may have unread tasks, the last task that was read.
+        floor: The highest priority that an unread task can have, unless its group appears in `cut`.
     """
 
     tasks: list[TaskRow]
@@ -123,11 +128,14 @@ class Scan(Struct, frozen=True):
 
 
 class Reopening(Struct, frozen=True):
-    """A planned update that makes blocked task groups visible to claims again.
+    """A planned update that lets claims see blocked task groups again.
 
-    It applies to the first groups that are waiting for `key` (a resource or a waiting list), up to position
-    `rank` in claim order. `lanes` is a JSON array that restricts the update to some lanes (combinations of
-    queue, kind and effect class). None means all lanes.
+    Attributes:
+        key: The resource or waiting list whose groups are reopened.
+        rank: For a waiting list, the last position in claim order to reopen.
+        lanes: A JSON array of the lanes to reopen, or None for all. A lane is one combination of queue,
+            kind and effect class.
+        limit: The maximum number of groups to reopen.
     """
 
     queue: int
@@ -144,8 +152,10 @@ class Reopening(Struct, frozen=True):
 class Closing(Struct, frozen=True):
     """A planned update that hides blocked task groups from claims.
 
-    It applies to each visible group whose `uses` column contains `needle` and whose position in claim order
-    is after `after`. `key` records what the groups are waiting for.
+    Attributes:
+        key: The resource or waiting list that the groups will wait for.
+        needle: Hide only groups whose `uses` column contains this text.
+        after: Hide only groups that come later than this position in claim order.
     """
 
     queue: int
@@ -176,7 +186,8 @@ class StartableTasks:
     def first(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
         """Return up to `limit` tasks that may all start concurrently, excluding the tasks in `taken`.
 
-        `wanted` is the total number of tasks that this claim and similar claims in the transaction ask for.
+        Similar claims in one transaction share a search. `wanted` is the number of tasks that they need in
+        total.
         """
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
@@ -274,10 +285,10 @@ class StartableTasks:
             self._tx.save_any("line_up_group", lined_up)
 
     def _next_held(self) -> Iterator[Reopening]:
-        """Yield the updates that make waiting task groups visible to claims again.
+        """Yield updates that let claims see the next waiting task groups.
 
-        Only resources with the `more` flag are checked. The flag means that more groups may be waiting for
-        the resource. It is cleared if none of those groups can proceed.
+        A resource has its `more` flag set when groups may still be waiting for it. This checks only those
+        resources, and clears the flag if no waiting group can proceed.
         """
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
@@ -287,10 +298,10 @@ class StartableTasks:
                 yield from admitted
 
     def _scan(self, filters: Filters, depth: int, needed: int) -> Scan:
-        """Read the first `depth` tasks that use no resources, and the first `depth` unblocked task groups.
+        """Read the next candidates for a claim: up to `depth` ungrouped tasks and `depth` unblocked groups.
 
-        Normally one task is read from each group. If a group may have to supply several tasks, up to `needed`
-        are read.
+        A task is ungrouped if it uses no resources. Normally this reads one task from each group. It reads up
+        to `needed` tasks from a group if the claim may take several from it.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -341,9 +352,10 @@ class StartableTasks:
             limit *= 4
 
     def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
-        """Load and lock the usage rows of the resources that the task groups need.
+        """Return the task groups, except those whose resources another transaction is updating.
 
-        Return the groups, omitting any group that needs a row that another transaction has locked.
+        This loads and locks the usage row of each resource. A resource is busy if another transaction has
+        already locked its row.
         """
         usages, queue = self._capacity.usages, self._queue.queue
         names = self._capacity.read(groups)
@@ -379,9 +391,10 @@ class StartableTasks:
         return first
 
     def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Yield the blocks on a resource that no longer apply, given the resource's current usage.
+        """Yield a `Hold` for each way in which a task could use the resource right now.
 
-        Each `Hold` stands for one way of using the resource, such as shared use or an exclusive lock.
+        For example, if the resource has room for shared use, this yields the `Hold` for shared use. Callers
+        use each `Hold.key` to find the task groups that may stop waiting.
         """
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
@@ -422,9 +435,9 @@ class StartableTasks:
         return json_text(sorted(numbers - {*msgspec.json.decode(without, type=list[int])})), False
 
     def _fitting(self, scan: Scan, limit: int, taken: set[int]) -> tuple[list[TaskRow], bool]:
-        """Return the first tasks in `scan` that may all start concurrently.
+        """Return the first tasks in `scan` that may all start concurrently, and whether the search is over.
 
-        Also return a flag that is true if reading further would find no more such tasks.
+        The search is over if a deeper scan would find no more tasks that may start.
         """
         tried: dict[Target, Usage] = {}
         found: list[TaskRow] = []
@@ -472,10 +485,11 @@ class StartableTasks:
         return [task for _, task in sorted(ordered, key=lambda pair: pair[0])]
 
     def _reopen_more(self, filters: Filters, above: int) -> None:
-        """Rerun the claim if it could now use waiting task groups with a priority higher than `above`.
+        """Restart the claim if it missed hidden task groups that may now start.
 
-        Raise `Overdue` with a step that makes those groups visible to claims again. The number of groups
-        doubles with each rerun, so the total work stays linear in the number of groups.
+        Only groups with a priority higher than `above` count. This raises `Overdue`, which makes the engine
+        reopen some of those groups and run the claim again. Each restart reopens twice as many groups, so the
+        total work stays linear in the number of groups.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):

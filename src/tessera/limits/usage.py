@@ -86,7 +86,7 @@ class Usage:
             self.starts = [(at, tasks) for at, tasks in found if now < at + MINUTE_US]
 
     def copy(self) -> Usage:
-        """Return a copy on which task starts can be simulated without changing the original."""
+        """Return an independent copy, for trying out whether more tasks could start."""
         other = Usage.__new__(Usage)
         for name in Usage.__slots__:
             setattr(other, name, getattr(self, name))
@@ -166,7 +166,8 @@ class Usage:
     def after(self) -> LimitStateRow:
         """Return the database row with the updated usage.
 
-        For a queue or a kind, the row stores 0 leases, because those leases are counted on demand.
+        The row of a queue or a kind always has `leased` set to 0. A query counts those leases when they are
+        needed.
         """
         counted = not self.row.resource
         started = json_text(self.starts) if self.limit.per_minute is not None else "[]"

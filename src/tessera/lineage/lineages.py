@@ -59,10 +59,10 @@ class Lineages:
         return members[0].serial if members else serial
 
     def current(self, serial: int) -> int:
-        """Return the serial (row number) of the task that currently represents a lineage.
+        """Return the serial (row number) of the task that matters now in a chain of requeues.
 
-        This is the lineage's unfinished task, or the newest task if all have ended. A successful task takes
-        precedence over later tasks that were cancelled.
+        Choose the unfinished task if there is one. Otherwise choose the newest task, with one exception: if a
+        task succeeded and all later tasks were cancelled, choose the task that succeeded.
         """
         members = self.members(serial)
         if not members:
@@ -80,10 +80,11 @@ class Lineages:
         return next((member for member in later if member.state != CANCELLED), None)
 
     def with_dependencies(self, task: TaskRow) -> int:
-        """Return the serial (row number) under which a task's dependencies are stored.
+        """Return the serial (row number) to use when looking up a task's dependencies.
 
-        This is normally the task's own serial. In earlier releases, however, a requeue created the new task
-        without dependencies. Such a task uses the dependencies of a task that it replaced.
+        This is normally the task's own serial. Earlier releases did not copy the dependencies when they
+        requeued a task. For a task created that way, return the serial of the latest predecessor that has
+        dependencies.
         """
         if task.dependencies:
             return task.serial
@@ -95,10 +96,12 @@ L = TypeVar("L", ListedTask, OutcomeRow)
 
 
 def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
-    """Sort a task's children or dependencies so that a requeued task's replacement keeps its position.
+    """Sort a task's children or dependencies, putting each replacement where the original task was.
 
-    `rows` must be sorted oldest first. Positions matter because handlers match these lists to their inputs by
-    index. A replaced child still points to its parent, so this function drops it from the list. A replaced
+    For example, if B was requeued as B2, the order is A, B2, C. Order matters because handlers match these
+    lists to their inputs by index. `rows` must be sorted oldest first.
+
+    A replaced child still points to its parent, so this function drops it from the list. A replaced
     dependency is already unlinked and never appears in `rows`.
     """
     if all(row.requeued_from is None for row in rows):

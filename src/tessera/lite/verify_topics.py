@@ -51,9 +51,9 @@ def verify_topics(
 ) -> Operation[TopicsVerified]:
     """Verify the given topic, or the topic of every role, starting from the first message.
 
-    Recomputes the running hashes and which claim won each lease, and compares the results with the stored
-    claims. Local topics are always read from the store, whatever `log` is. Progress is reported after each
-    page. Raises `NotFound` if no role uses `topic_id`.
+    This replays the messages to recompute the running hashes and find the claim that won each lease. It then
+    compares the results with the stored claims, and reports progress after each page. Local topics are read
+    from the store, not from `log`. Raises `NotFound` if no role uses `topic_id`.
     """
     topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
@@ -124,10 +124,11 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
 
 
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
-    """Check claims that refer to rows past the end of the topic, and return `(count, problem)`.
+    """Check claims whose messages are not in the log, and return `(count, problem)`.
 
-    If every claim's proof is still pending, `count` is the number of claims and `problem` is None. If a proof
-    was already verified, its row has gone missing: `count` is 0 and `problem` describes the missing row.
+    A claim with a pending proof is fine, because its message may still arrive. If all the claims are pending,
+    return their number and None. Any other claim means that a message has gone missing, so return 0 and a
+    description of the problem.
     """
     for claim in claims:
         if claim.proof_status != PENDING:

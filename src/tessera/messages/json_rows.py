@@ -1,6 +1,7 @@
-"""JSON output types for messages, and for coverage: how complete an agent's list of sent messages is.
+"""JSON output types for messages and for *coverage*.
 
-An absent field is distinct from a null field.
+Coverage says how complete an agent's list of sent messages is. In these types, an absent field is distinct
+from a null field.
 """
 
 from __future__ import annotations
@@ -11,11 +12,13 @@ from msgspec import UNSET, Struct, UnsetType
 
 
 class Unavailable(Struct, frozen=True, tag_field="_tag", tag="unavailable"):
-    """The coverage value for an agent without a sent ledger: nothing is known about the messages it sent."""
+    """Says that nothing is known about an agent's sent messages, because the agent keeps no record of
+    them.
+    """
 
 
 class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
-    """The coverage value for a list that includes every message sent at or after `since`.
+    """Says that the list of sent messages is complete from the time `since` onward.
 
     `since` is a Unix time in milliseconds.
     """
@@ -24,7 +27,7 @@ class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
 
 
 class Partial(Struct, frozen=True, tag_field="_tag", tag="partial"):
-    """The coverage value for a list that is complete from `since`, except for unfinished sends.
+    """Says that the list of sent messages is complete from `since` onward, except for unfinished sends.
 
     `pending` is the number of unfinished sends.
     """

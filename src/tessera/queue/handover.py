@@ -80,9 +80,9 @@ def instructions_for(
 ) -> tuple[list[Instructions], list[ShownRow]]:
     """Return the instructions to send with a lease, and the rows that record their delivery.
 
-    `since` is the time at which the lease was claimed. A worker receives the text of each version only once,
-    and later leases omit the text. If the worker repeats the claim for the same lease, the text is sent
-    again.
+    A worker receives each version of the instructions in full only once, and its later leases omit the text.
+    A retry of the same claim gets the text again. `since`, the time at which the lease was claimed, tells a
+    retry from a new claim.
     """
     rows = all_instructions(tx, queue, task.kind)
     if not rows:
@@ -160,8 +160,8 @@ def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
 def question(row: QuestionRow) -> Question:
     """Convert a question row to its API model.
 
-    If the task was parked to wait for this question, the answer is the input that resumed the task. A timeout
-    does not count as an answer.
+    A task can park to wait for an answer. In that case, the input that resumed the task is the answer. If the
+    task resumed because of a timeout, the question stays unanswered.
     """
     answer, author, at, timed_out = row.answer, row.answered_by, row.answered_at, False
     if answer is None and row.park_input is not None:

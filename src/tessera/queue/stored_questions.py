@@ -79,7 +79,8 @@ def write_answer(
 ) -> None:
     """Store the answer to a question.
 
-    Pass None for `answer` if the answer is already stored as the input that resumes the parked task.
+    An answer that resumes a parked task is already stored as that task's input. Pass None for `answer` in
+    that case.
     """
     values = dict(answer=answer, answered_by=worker, answer_key=caller.key_id, now=tx.now)
     tx.write("answer_question", question_id=question_id, **values)

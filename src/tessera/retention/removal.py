@@ -56,8 +56,8 @@ def is_due(tx: Transaction) -> bool:
 def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
     """Restart every scan for expired data, beginning at the oldest data.
 
-    Returns 1, which is added to the operation's count of processed items. A nonzero count tells
-    `remove_expired` that the restart has happened.
+    Returns 1, which the engine adds to `tx.overdue_processed`. When `remove_expired` runs again, it sees the
+    nonzero count and does not restart the scans a second time.
     """
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")

@@ -45,7 +45,7 @@ log = logging.getLogger("tessera.service")
 
 
 class LongPolling:
-    """The runner for claims and reads, which applies admission control and long polling."""
+    """Runs claims and reads for the service. It limits the load from claims, and lets requests long-poll."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class LongPolling:
             waiters.stop()
 
     def on_commit(self, news: CommitSummary) -> None:
-        """Pass a commit's changes on to the waiting claims."""
+        """Tell the waiting claims what a commit changed."""
         for waiters in self._waiters_by_operation.values():
             waiters.on_commit(news)
 
@@ -97,7 +97,7 @@ class LongPolling:
         receive: Receive,
         is_disconnected: Callable[[], bool],
     ) -> Any:
-        """Run a claim once it is admitted, waiting up to its `wait_seconds` for a task."""
+        """Run a claim when the service has capacity for it, and wait up to `wait_seconds` for a task."""
         self.admission.check_rate_limit(caller.key_id)
         waiters = self._waiters_for(target)
         notifications_before = waiters.mark(params)
@@ -155,7 +155,7 @@ class LongPolling:
     async def _attempt_claim(
         self, target: Target, is_disconnected: Callable[[], bool], parked: bool, caller: Caller, params: Claim
     ) -> Any:
-        """Wait for admission, then attempt the claim once."""
+        """Wait until the service has capacity for the claim, then attempt it once."""
         permit = await self.admission.acquire(
             caller.key_id, params.limit if isinstance(params, ClaimBatch) else 1, parked=parked
         )

@@ -1,9 +1,9 @@
-"""Types with which features tell the PostgreSQL and D1 engines what to lock and prefetch.
+"""Hints that tell the PostgreSQL and D1 engines what to lock and prefetch.
 
 On PostgreSQL and D1 every read costs a round trip, so the engine locks and reads as much as it can before an
-operation runs. Only the feature knows which rows a request refers to. Each feature therefore defines a
-`Hints` constant named `POSTGRES` or `D1`, in a `locking.py` or `prefetch.py` next to its `statements.sql`.
-The SQLite engine never loads these modules.
+operation runs. The engine does not know which rows a request refers to, but the package that implements the
+operation does. Each such package (a *feature*) therefore defines a `Hints` constant named `POSTGRES` or `D1`,
+in a `locking.py` or `prefetch.py` next to its `statements.sql`. The SQLite engine never loads these modules.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ class Read(NamedTuple):
 
 
 class ColumnOf(NamedTuple):
-    """A parameter that stands for a column value in the first row of another read (D1 only).
+    """A placeholder for a parameter whose value comes from another read (D1 only).
 
-    Both reads run in the same round trip.
+    The value is `column` in the first row that `read` returns. Both reads run in the same round trip.
     """
 
     read: Read
@@ -64,7 +64,7 @@ Calls = Sequence[tuple[Any, Any]]  # the (caller, request) pairs of one operatio
 
 
 class Hints(Struct, frozen=True):
-    """What a feature wants one database engine to lock and prefetch.
+    """The rows that a database engine should lock and prefetch before it runs a package's operations.
 
     A wrong prefetch wastes a read but never changes a result.
     """

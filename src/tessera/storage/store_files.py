@@ -110,7 +110,8 @@ def identity(name: str) -> tuple[int, int] | None:
 def sync(file: str) -> None:
     """Flush a file to disk.
 
-    No connection may have the file open, because this opens and closes it, which drops this process's locks.
+    Call this only when no SQLite connection has the file open. This function opens and closes the file, and
+    closing a file releases all of the process's locks on it.
     """
     number = os.open(file, os.O_RDONLY)
     try:

@@ -156,10 +156,10 @@ class TaskScan:
         return self._error is None or self._error in (row.last_error or "").casefold()
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
-        """Return the dead tasks whose error has the cause id `cause`.
+        """Return the dead tasks whose error has the cause id `cause`. Similar errors share a cause id.
 
-        Tasks that an open alert lists under `cause` are included too, because the alert may have been opened
-        by an earlier release that computed cause ids differently.
+        Also include the dead tasks that an open alert lists under `cause`. Earlier releases computed cause
+        ids differently, so an old alert's id may no longer match its tasks' errors.
         """
         dead = [row for row in rows if row.state == DEAD]
         others = {row.serial for row in dead if cause_of(row.last_error) != cause}

@@ -92,8 +92,8 @@ class Tasks:
     def get(self, task_id: str | None) -> TaskRow | ImportedTask | None:
         """Return a task that is already stored or is planned for import.
 
-        Return None if there is no such task, or if the id belongs to different tasks in the store and in the
-        export.
+        Return None if there is no such task. Also return None if the id is in conflict: the store already
+        uses it for a different task than the export does.
         """
         if task_id is None or task_id in self._plan.conflicts:
             return None
@@ -275,10 +275,10 @@ class Tasks:
                 plan.wait(task_id, is_child, other.state not in ENDED)
 
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
-        """Report each link from a task to a related task that is missing from this store.
+        """Report the task's links that cannot be imported, such as a link to a missing parent or dependency.
 
-        Return True if a missing task would be needed to requeue this task. A repeated import reports the same
-        links again, except for links to tasks that retention has since removed from this store.
+        Return True if this task could not be requeued without one of the missing tasks. Importing the same
+        export again repeats the reports, unless retention has removed the linked task in the meantime.
         """
         inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
@@ -342,9 +342,10 @@ class Tasks:
 
 
 def _inputs(entry: TaskEntry) -> dict[str, int]:
-    """Return a dict keyed by task id, with the value 0 for each dependency and 1 for each inherited child.
+    """Return the ids of the tasks whose results this task needs, each mapped to 0 or 1.
 
-    An inherited child is a child that a requeued task took over from the task that it replaces.
+    0 means a dependency. 1 means an inherited child: when a task is requeued, its replacement inherits its
+    children.
     """
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 

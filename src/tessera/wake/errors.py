@@ -1,7 +1,7 @@
 """Errors of the wake service, one class per protocol error code.
 
-The first line of each docstring is the default message. `retryable` is True if the same request may succeed
-later, and `definite` is True if the request is known to have changed nothing.
+The first line of each class's docstring is its default error message. `retryable` is True if the same request
+may succeed later, and `definite` is True if the request is known to have changed nothing.
 """
 
 from __future__ import annotations

@@ -78,8 +78,7 @@ def claim(
 def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
     """Explain on stderr why a claim found no task although tasks are ready.
 
-    Two reasons are reported: limits hold the tasks back, or the tasks need an effect class that the API key
-    lacks.
+    This reports tasks that are blocked by a limit, and tasks whose effect class the API key does not permit.
     """
     from tessera.cli.queues.limit_views import held_back
 

@@ -100,9 +100,9 @@ class Reads:
     def repeat(self, earlier: Reads, guessed: Iterable[Read]) -> None:
         """Prefetch the reads of the `earlier` attempt, so that a retried query needs only one round trip.
 
-        Some reads have a parameter that is computed from the current time. The retry reuses the earlier
-        attempt's value for such a parameter. Otherwise the read would never match a prefetched read and would
-        need a second round trip. Any write between the two round trips would then fail the retry.
+        One round trip matters because a write between two round trips would make the retry fail too. Some
+        reads take the current time as a parameter. The retry keeps using the earlier attempt's time for those
+        reads, so that they match what was prefetched.
         """
         self._earlier = earlier
         self.prefetch([*guessed, *earlier.used_reads])
@@ -129,9 +129,10 @@ class Reads:
             raise self._failure
 
     def _earlier_equivalent(self, read: Read) -> Read:
-        """Return the equivalent of `read` from the previous attempt, or `read` itself if there is none.
+        """Return the previous attempt's version of `read`, or `read` itself if there is none.
 
-        Two reads are equivalent if they differ only in timestamps, and only by the time between the attempts.
+        Timestamp parameters move forward between attempts. If this attempt began 5 ms later, a read with the
+        timestamp T + 5 ms matches the earlier read with T. All other parameters must be equal.
         """
         if self._earlier is None or not self._now:
             return read

@@ -28,7 +28,7 @@ class Write(NamedTuple):
 
     @property
     def changes_all(self) -> bool:
-        """True if the statement must change as many rows as it is given."""
+        """True if the statement must change one database row for each entry in `rows`."""
         return self.name not in _DEPENDENCIES and not self.may_be_noop
 
 

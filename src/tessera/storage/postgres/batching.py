@@ -144,9 +144,10 @@ class Batching:
             self.missing.add_statement((statement.name, bound), statement.lock)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
-        """Add tasks to `missing` if they are not locked, or were updated after the transaction's timestamp.
+        """Check that the transaction may use the task rows that the statement `name` returned.
 
-        `rows` are the task rows that the statement `name` returned.
+        Each task must be locked, and must not have changed after the transaction's timestamp. Record any
+        violation in `self.missing`.
         """
         if name in self.database.hints.skip_locked:
             self.locked.update(row.serial for row in rows)

@@ -253,12 +253,13 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
 
 
 def _session_of(connection: Connection) -> Session:
-    """Return a new connection's session details, or raise `Unavailable` behind a transaction-mode pooler.
+    """Return a new connection's session details. Raise `Unavailable` if it uses a transaction-mode pooler.
 
-    Such a pooler would mix up the settings, prepared statements and locks of its clients. Any pooler reports
-    a process id that differs from the server's. If the ids differ, the session query is repeated, because in
-    transaction mode the repeats reach different sessions. That test misses a pool with only one server
-    connection, which `Database` detects instead.
+    Such a pooler would mix up the settings, prepared statements and locks of its clients.
+
+    Detection takes two steps. First, a pooler of any kind reports a different process id than the server
+    does. Second, if repeated queries reach different sessions, the pooler is in transaction mode. This test
+    misses a pool with only one server connection, so `Database` detects that case.
     """
     sql = ENGINE["session"].text
     rows = [connection.execute(sql, prepare=False).fetchone()]

@@ -26,9 +26,9 @@ log = logging.getLogger("tessera.storage")
 class Listener:
     """A thread that passes commit notifications to a callback.
 
-    Whenever a notification may have been missed, the thread tells the callback that anything may have
-    changed. It does the same after a few seconds without notifications. A transaction-mode pooler delivers no
-    notifications, so behind such a pooler the callback would get only these periodic calls.
+    The thread also calls the callback with `EVERYTHING`, which means that any data may have changed. It does
+    so when it may have missed a notification, and after a few seconds of silence. A transaction-mode pooler
+    delivers no notifications, so with one the callback would get only these periodic calls.
     """
 
     def __init__(self, database: Database, callback: Callable[[CommitSummary], None]) -> None:

@@ -152,8 +152,8 @@ class WorkerPool:
     def _next(self, runner: Runner) -> list[Job] | None:
         """Wait for the next batch of jobs. Return None once the pool is closed and empty.
 
-        If this thread has no connection but another thread has one, return an empty list. This thread should
-        then connect first, and leave the jobs to the connected threads.
+        Return an empty list to tell this thread to connect first. That happens when it has no connection and
+        a connected thread can take the jobs instead.
         """
         with self._changed:
             while not (self._queue and (self._working == 0 or self._is_late())):
@@ -189,7 +189,7 @@ class WorkerPool:
 
 
 def _cause_of(loss: Exception) -> Exception:
-    """Return the cause of a lost connection if the cause is a read-only server. Otherwise return `loss`."""
+    """Return the underlying error if the connection was lost because the server is read-only, else `loss`."""
     return loss.__cause__ if isinstance(loss.__cause__, psycopg.errors.ReadOnlySqlTransaction) else loss
 
 
