@@ -1,9 +1,12 @@
-"""The caller of an operation, and the checks of the caller's permissions. No check reads the database.
+"""The caller of an operation, and its permission checks. No check reads the database.
 
-An API key's permissions are called its grant. A check raises `Forbidden` if a queue or task kind is outside
-the grant, or if a key tries to resume a task that the same key parked. A check raises `ScopeDenied` if the
-key lacks an effect class or the admin scope, or uses another key's lease. The admin scope does not by itself
-give access to any effect class or queue.
+An API key's permissions are called its grant. The checks raise:
+
+- `Forbidden` if the grant does not include a queue or task kind, or if a key tries to resume a task that it
+  parked.
+- `ScopeDenied` if the key lacks an effect class or the admin scope, or uses another key's lease.
+
+The admin scope alone gives no access to any effect class or queue.
 
 See docs/decisions/keys.md#permissions.
 """
@@ -129,9 +132,10 @@ def require_store_scope(caller: Caller) -> None:
 
 
 def reject_workspace_queue(workspace_id: str | None) -> None:
-    """Raise `Forbidden` if a queue belongs to a workspace, that is, if `workspace_id` is not None.
+    """Raise `Forbidden` if `workspace_id` is set, which means that the queue belongs to a workspace.
 
-    Tasks in a workspace can be claimed only with lite claims, which go through the ordered log.
+    An ordinary claim cannot take tasks from such a queue. Workers must use `claim-next`, where a shared log
+    decides who gets each task.
     """
     if workspace_id is not None:
         raise Forbidden("this queue belongs to a workspace: use claim-next instead of claim")

@@ -171,7 +171,8 @@ class Notifier:
     async def _has_role(self, engine: AsyncEngine, now_us: int) -> bool:
         """Return True if this node is the one that sends alerts.
 
-        First take or renew that role if necessary.
+        Only one node has that role at a time. This method takes the role if it is free, and renews it when
+        due.
         """
         if self._is_sender and now_us < self._renew_us:
             return True

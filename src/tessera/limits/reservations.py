@@ -70,9 +70,9 @@ def rank(task: TaskRow) -> str:
 
 
 def priority_rank(priority: int) -> str:
-    """Return the prefix that `rank` gives to all tasks with this priority.
+    """Return the first part of a `rank` string, which encodes the priority.
 
-    The prefix sorts after the rank of every task with a higher priority.
+    Higher priorities sort first, so any rank that is less than this string has a higher priority.
     """
     return f"{PRIORITY_MAX - priority:04}"
 
@@ -99,9 +99,10 @@ class Reservations:
         self._first: dict[str, str] = {}  # by marked resource
 
     def note_claim(self, lanes: Collection[int]) -> None:
-        """Record that a worker is claiming from these lanes, which activates their tasks' lock requests.
+        """Record that a worker is claiming tasks from these lanes.
 
-        A lane is one combination of queue, kind and effect class.
+        The lock requests of those tasks become active. A lane is one combination of queue, kind and effect
+        class.
         """
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
@@ -109,19 +110,20 @@ class Reservations:
             self._read(sorted(self._first))
 
     def read(self, used: Iterable[tuple[str, str]]) -> None:
-        """Load the lock requests that conflict with the given uses of resources.
+        """Load the lock requests that could block tasks from using these resources.
 
-        Each use is a (mark, resource) pair. The mark says how the resource is used, such as shared or locked.
+        `used` holds (mark, resource name) pairs. The mark says how a task uses the resource: `ALONE`, for
+        example, means an exclusive lock.
         """
         if self._requesting:
             wanted = {conflict for mark, name in used for conflict in _conflicting(mark, name)}
             self._read(sorted(wanted - self._first.keys()))
 
     def first(self, mark: str, name: str) -> str:
-        """Find the first lock request that conflicts with a use of a resource, and return its rank.
+        """Return the `rank` of the earliest lock request that would block a task from using resource `name`.
 
-        A rank is a position in claim order. Return `LAST` if no request conflicts. Pass the (mark, name) pair
-        to `read` first.
+        Return `LAST` if there is none. `mark` says how the task uses the resource. Call `read` with the same
+        mark and name first.
         """
         return (
             min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
@@ -162,7 +164,7 @@ def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
 def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
     """Remove the lock requests of ready tasks that are ending or being edited.
 
-    Task groups that were waiting behind these requests become visible to claims again.
+    Claims will again consider the tasks that these requests were blocking.
     """
     locked: dict[int, set[str]] = {}
     for task in tasks:
@@ -181,9 +183,9 @@ def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
 
 
 def recheck(tx: Transaction, queue: int) -> None:
-    """Make the next claim check again all the tasks of a queue that are waiting for a lock.
+    """Make the next claim reconsider every task in the queue that is waiting for a lock.
 
-    Call this when the lock requests that block those tasks may have become inactive.
+    Call this when a lock request may have become inactive, because it would then no longer block other tasks.
     """
     tx.save_any("recheck_lines", [Moment(queue, tx.now)])
     tx.alarm(queue, tx.now)
@@ -197,8 +199,8 @@ def _locks(task: Requesting) -> list[tuple[str, str]]:
 
 
 def _conflicting(mark: str, name: str) -> tuple[str, ...]:
-    """Return the keys of the lock requests that conflict with one use of resource `name`.
+    """Return the keys of the lock requests that would block a task from using resource `name`.
 
-    `mark` says how the resource is used, such as shared or locked.
+    `mark` says how the task uses the resource: `ALONE`, for example, means an exclusive lock.
     """
     return (ALONE + name, INSIDE + name) if mark == ALONE else (ALONE + name,)

@@ -64,9 +64,10 @@ class OrderedLog(Protocol):
         """
 
     def payer(self) -> Operation[str]:
-        """Return the account that pays for appends.
+        """Return the account that pays the fee when this store appends a message.
 
-        If a role lists no trusted accounts, only messages from this account are valid.
+        A role can list the accounts whose messages count as valid. If it lists none, only this account's
+        messages count.
         """
 
 
@@ -90,7 +91,7 @@ class LazyLog:
         return self._settings().lite_contests
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, and return its proof and the messages from `after + 1` to the new one."""
+        """Append a claim message, and return `(proof, messages)`. See `OrderedLog.enter`."""
         return self._log().enter(topic_id, message, after)
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
@@ -132,9 +133,8 @@ def rows_through(
 ) -> Operation[list[TopicMessage]]:
     """Return the messages numbered from `after + 1` to `sequence_number`, inclusive.
 
-    To determine which claim won a task, the result must include every competing claim. So pass as `after` any
-    sequence number that the topic had reached before the first competing claim was sent. Raises `Unavailable`
-    if the log does not show all the messages yet.
+    To find out which claim won a task, you need every claim for that task, so `after` must come before the
+    first of them. Raises `Unavailable` if the log does not show all the messages yet.
     """
     rows: list[TopicMessage] = []
     while after < sequence_number:

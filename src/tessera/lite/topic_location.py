@@ -22,8 +22,9 @@ _NETWORK_NOT_CONFIGURED: Final = (
 def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: str) -> bool:
     """Return True if a role's topic is in the local log.
 
-    A topic is local if its id matches the id derived from the workspace's secret. A topic that has messages
-    in the store also counts as local, so the result stays correct if the secret has been tampered with.
+    Local topic ids are derived from the workspace's secret, so derive the id and compare it with `topic_id`.
+    That test fails if someone has altered the secret, so also return True if the store holds messages for the
+    topic.
     """
     workspace: WorkspaceRow = tx.one("workspace_named", workspace_id=workspace_id)
     if topic_id == Commitments(bytes.fromhex(workspace.secret)).topic(role_id):

@@ -173,7 +173,7 @@ class ShortTool(Tool, frozen=True):
 
 
 class StructuredOnlyTool(Tool, frozen=True):
-    """A full-size tool that is offered in the compact set because it has no compact version.
+    """A tool that has no compact version, adapted for use alongside the compact tools.
 
     To save tokens, the tool returns only structured content, without a text copy.
     """
@@ -443,7 +443,8 @@ _encode = msgspec.json.Encoder().encode
 def short_catalog(wide: bool) -> dict[str, Tool]:
     """Return the compact tools, keyed by name.
 
-    With `wide`, also include the tools for enqueuing, querying and sharing that have no compact version.
+    With `wide`, also include the regular tools for enqueuing, querying and sharing. If a tool exists in both
+    forms, the compact form is used.
     """
     tools = {tool.name: tool for tool in map(_tool, _ROWS)}
     more = [tool_of(SURFACE[name]) for name in catalog(wide) if name not in tools]

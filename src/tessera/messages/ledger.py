@@ -80,7 +80,7 @@ class Ledger:
         return self._open[name]
 
     def made(self, name: str) -> Directory:
-        """Return a subdirectory that an earlier call to `make` opened."""
+        """Return a subdirectory that is already open. Call `make` first."""
         return self._open[name]
 
     def index(self) -> Index | None:
@@ -200,10 +200,10 @@ def _stem(name: str, label: str) -> str:
 
 
 def require_newest(record: Record, newest: Record | None) -> None:
-    """Raise `LedgerDamaged` unless `record` equals `newest`, the most recently committed message.
+    """Raise `LedgerDamaged` unless `record` equals `newest`, the last committed message.
 
-    Call this for a pending record that was already committed and has no `active.json`. Only the newest
-    message can be in that state.
+    Call this if a send has committed `record` and deleted `active.json`, but has left the record in
+    `pending/`. That can only be true of the last send.
     """
     if newest is None or newest.filename != record.filename:
         raise LedgerDamaged(f"active.json is missing for the committed message: {record.filename}")
@@ -224,7 +224,10 @@ def next_node(index: Index, record: Record) -> Node:
 
 
 def as_receipt(record: Record) -> Receipt:
-    """Build the receipt that maps a record's idempotency key to the record. The record must have a key."""
+    """Build the contents of a file in `keys/`, which points from an idempotency key to its message.
+
+    `record` must have an idempotency key.
+    """
     assert record.idempotency_key is not None
     return Receipt(1, record.to, record.idempotency_key, record.filename, ledger_documents.digest(record))
 

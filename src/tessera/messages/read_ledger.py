@@ -132,7 +132,7 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
 
 
 def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
-    """Return True if the newest message is committed, and only its pending record remains to be removed."""
+    """Return True if a send committed its message but has not yet deleted its file in `pending/`."""
     record = intent.record
     if record is None or intent.active is not None or ledger.row(record.filename) is None:
         return False
@@ -174,9 +174,9 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
 
 
 def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
-    """Check that the files in `keys` correspond one to one to the messages that have an idempotency key.
+    """Check that each message with an idempotency key has one file in `keys/`, and that no other files exist.
 
-    A message whose send is unfinished may not have its key file yet.
+    An unfinished send may not have written its key file yet.
     """
     in_flight = {document.filename for document in (intent.active, intent.record) if document is not None}
     keyed = [row for row in chain.rows.values() if row.idempotency_key is not None]

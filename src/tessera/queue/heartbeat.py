@@ -63,7 +63,7 @@ def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:
 
 
 def _was_renewed(tx: Transaction, request: Heartbeat) -> bool:
-    """Return True if the task's current lease was created by renewing the lease named in the request."""
+    """Return True if the request's lease was already renewed, and the renewed lease is still current."""
     task: TaskRow | None = tx.one("task_named", task_id=request.task_id)
     if task is None or task.state != LEASED or task.fencing_token != request.fencing_token + 1:
         return False

@@ -108,8 +108,8 @@ class ReadyRow(TaskRow, frozen=True):
 class KeyHolder(Row, frozen=True):
     """The latest task that was created with a given unique key.
 
-    `after_end` is how many microseconds the task keeps the key after succeeding, or None if claiming the task
-    frees the key.
+    After the task succeeds, it keeps the key for `after_end` microseconds. If `after_end` is None, the task
+    gives up the key as soon as it is claimed.
     """
 
     unique_key: str
@@ -163,7 +163,10 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A waiting task, with counts of how many of its children and dependencies are about to finish."""
+    """A task that waits for other tasks, some of which are about to finish.
+
+    `children` and `dependencies` count only those that are about to finish.
+    """
 
     serial: int
     children: int
@@ -304,10 +307,10 @@ class ParkedRow(Row, frozen=True):
 
 
 class Relative(Row, frozen=True):
-    """A task related to another task.
+    """A task's parent, dependency, descendant or dependent.
 
-    `place` is -2 for the parent, -1 for a dependency, 1 to 4 for descendants by generation, and 9 for a
-    dependent.
+    `place` says which: -2 for the parent, -1 for a dependency, 1 for a child, 2 for a grandchild (and so on
+    up to 4), and 9 for a dependent.
     """
 
     serial: int
@@ -385,8 +388,8 @@ class NoteRow(Row, frozen=True):
 class QuestionRow(Row, frozen=True):
     """A question and its answer.
 
-    If the task was parked to wait for the answer, `park_input` is the input that resumed the task: either the
-    answer or the timeout marker.
+    A task can be parked until its question is answered. `park_input` then holds the value that the task
+    resumed with: the answer, or a marker that the wait timed out.
     """
 
     question: int

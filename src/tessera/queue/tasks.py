@@ -121,9 +121,9 @@ def accessible_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 
 
 def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
-    """Return the queues that are not in a workspace hidden from the caller, sorted by name.
+    """Return all queues sorted by name, except those in workspaces that the caller cannot see.
 
-    The list includes queues that the caller's API key cannot access.
+    This function does not check whether the caller's API key may use each queue.
     """
     queues: list[QueueRow] = tx.all("all_queues")
     return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
@@ -137,9 +137,8 @@ def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
 def covered(tx: Transaction, caller: Caller, queue: str | None = None) -> str | None:
     """Return the queues that a list operation should search, as a JSON array of queue numbers.
 
-    None means all queues.
-
-    If `queue` is given, return only that queue. Otherwise return every queue that the caller can access.
+    The array holds `queue` if it is given, and otherwise every queue that the caller can access. For an admin
+    with access to all queues, return None instead of listing them all.
     """
     if queue is not None:
         return json_text([accessible_queue(tx, caller, queue).queue])

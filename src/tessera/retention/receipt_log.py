@@ -89,9 +89,9 @@ class ReceiptWriter:
         key_hash: str | None,
         removed_on: int,
     ) -> None:
-        """Add a leaf for a receipt whose idempotency key is already hashed.
+        """Add a leaf, like `add`, but take the hash of the idempotency key instead of the key.
 
-        `removed_on` is the day of removal.
+        `removed_on` is the day on which the task was removed.
         """
         leaf = self._tree.size
         if key_hash is not None:
@@ -131,10 +131,10 @@ class ReceiptWriter:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Drop the buffered idempotency keys that already belong to another removed task.
+        """Do not write idempotency keys that another removed task already has.
 
-        An import can create such duplicates. An export holds only the hashes of removed tasks' keys, so the
-        import cannot detect that an existing result uses the same key.
+        Such duplicates come from imports. For a removed task, an export contains only the hash of the key.
+        The import therefore cannot tell that a result in this store uses the same key.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}

@@ -44,7 +44,10 @@ _DECODING_ERRORS: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionEr
 
 
 class CachedHead:
-    """A template of a validated request line and headers, with gaps for the header values that vary."""
+    """The request line and headers of an earlier valid request, kept as a template for later requests.
+
+    The template has gaps for values that change, such as `Content-Length`.
+    """
 
     __slots__ = (
         "_body", "_decode", "_gaps", "_names", "_params", "_prefix", "_secret", "_takes_key", "headers",
@@ -148,10 +151,10 @@ class RepeatedHeads:
         return None
 
     def learn(self, request: FastRequest) -> None:
-        """Cache the request line and headers of a validated fast-path request.
+        """Cache the request line and headers of a request that has passed validation.
 
-        They are taken from the bytes that last missed the cache. Nothing is cached unless those bytes were
-        exactly this one request.
+        This method takes the raw bytes from the last cache miss. It caches nothing unless those bytes hold
+        this request and nothing else.
         """
         data, self.unknown = self.unknown, None
         if data is None or request.target.row.header not in (None, _KEY_FIELD):

@@ -31,7 +31,7 @@ REPLAYED_RESULTS: Final = (models.EnqueuedBefore, models.KnownJob)
 
 
 class ResponseWriter(Protocol):
-    """A direct way to write a response, which the server offers in addition to ASGI messages."""
+    """An interface for writing a response directly to the connection, instead of sending ASGI messages."""
 
     def has_unread_body(self) -> bool:
         """Return True if part of the request body has not arrived yet."""

@@ -79,7 +79,7 @@ def keep_alive(*objects: object) -> None:
 
 
 def check_not_forbidden(path: str) -> None:
-    """Raise `Unavailable` if `forbid_reopen` has forbidden this process to open the file."""
+    """Raise `Unavailable` if this process has called `forbid_reopen` for the file."""
     if _forbidden and identity(path) in _forbidden:
         raise Unavailable(_FORBIDDEN, definite=True)
 

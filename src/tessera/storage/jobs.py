@@ -20,9 +20,9 @@ AGAIN = object()  # an outcome: commit the processed overdue work, then retry in
 
 
 class Backlog:
-    """The remaining steps of overdue work, such as expiring leases, to run before an operation is retried.
+    """The overdue work that must be done before an operation is retried, such as handling expired leases.
 
-    The job keeps this object from one transaction to the next.
+    The work can take several transactions, so the job keeps the remaining steps here.
     """
 
     __slots__ = ("passed_over", "steps")
@@ -93,11 +93,11 @@ def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:
 
 
 def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any]) -> None:
-    """Run jobs in sequence with `run`, and set their outcomes.
+    """Call `run` for each job in turn, and store the job's outcome.
 
-    An operation may have a batch version in its `for_many` attribute. All jobs of such an operation are
-    combined into one call of `run`, which receives the first of those jobs. That call returns either one
-    outcome for all the jobs or a list with one outcome per job.
+    If several jobs have the same operation and it has a batch version (`for_many`), call `run` only once for
+    them. It receives the first job, the batch version and the arguments of all the jobs. It returns a list
+    with one outcome per job, or a single outcome that they all share.
     """
     if len(jobs) == 1:
         (job,) = jobs

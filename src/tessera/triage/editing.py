@@ -124,9 +124,9 @@ def _edit(
 
 
 def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> list[Edit]:
-    """Return the edits that leave the task time to start.
+    """Filter out the edits that would get a task cancelled before its delay ends.
 
-    An edit is skipped, and reported in `passed_over`, if the task would be cancelled before its delay ends.
+    Report them in `passed_over`, and return the other edits.
     """
     for edit in edits:
         start, end = edit.after.not_before, edit.after.cancel_at

@@ -33,7 +33,10 @@ TaskIds = Annotated[list[KnownId], Meta(min_length=1, max_length=limits.TASKS_PE
 
 
 class _IdFilter(Model, frozen=True, kw_only=True):
-    """A base class for `id_prefix`, which is keyword-only to keep subclasses' positional fields in place."""
+    """A base class that adds the `id_prefix` field.
+
+    The field is keyword-only, so it does not shift the positional fields of subclasses.
+    """
 
     id_prefix: KnownId | None = None  # matching tasks are listed in id order instead of by age
 
@@ -60,8 +63,8 @@ class FindTasks(TaskFilter, frozen=True):
     """A request for a page of matching tasks. Pass the previous page's `next` as `after`.
 
     `sort` orders by creation time (`newest`, `oldest`), by last change (`changed`, latest first) or by
-    `priority` (highest first). `changed` and `priority` sort only the newest tasks, as many as one call can
-    scan.
+    `priority` (highest first). One call scans a limited number of tasks, so `changed` and `priority` may
+    leave out older tasks.
     """
 
     sort: Sort = "newest"
@@ -288,8 +291,8 @@ class AskChange(Model, frozen=True):
 class Change(Answer, frozen=True):
     """The tasks that a bulk change requeued, cancelled, dismissed or edited.
 
-    One response covers one range of the event log. `next` is the start of the next range, or null at the end.
-    `requeued` maps old task ids to new task ids.
+    The tasks are read from the event log, one page at a time. `next` is the cursor of the next page, or null
+    at the end. `requeued` maps old task ids to new task ids.
     """
 
     change_id: str

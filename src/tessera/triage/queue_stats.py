@@ -34,9 +34,10 @@ class RecentThroughput(Struct, frozen=True):
 def recent_throughput(
     tx: Transaction, runtime: Runtime, caller: Caller, request: int | None
 ) -> RecentThroughput:
-    """Count the tasks completed per queue and minute since the event numbered `request`.
+    """Count the completed tasks per queue and minute.
 
-    If `request` is None, count the tasks completed in the last hour, searching at most 500,000 events.
+    `request` is an event's sequence number: only later events are counted. If it is None, count the last
+    hour, searching at most 500,000 events.
     """
     last = tx.one("last_seq").value or 0
     place, since = request, None

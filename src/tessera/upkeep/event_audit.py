@@ -50,9 +50,9 @@ _MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # dead-lettering a ready task
 
 
 class _History(Struct, gc=False):
-    """The states that one task could be in, and its counts of claims, failures and so on.
+    """What the audit knows about one task from its events and results.
 
-    They are derived from the task's events and results.
+    This includes the states that the task could be in, and how often it was claimed, failed or was parked.
     """
 
     possible: int = _BIT[_NOTHING]
@@ -77,8 +77,8 @@ class Audit:
     def __init__(self, removed: int = 0, restores: Mapping[int, int] = MappingProxyType({})) -> None:
         """Start an audit.
 
-        `removed` is the number of events that retention removed. `restores` is keyed by the sequence number
-        of each restore event. Each value is the sequence number of the preceding event.
+        `removed` is the number of events that retention removed. A restore makes event numbers jump, so
+        `restores` records each jump: `{9000: 41}` means that restore event 9000 directly follows event 41.
         """
         self._tasks: dict[int, _History] = {}
         self._removed, self._restores = removed, restores
@@ -106,7 +106,7 @@ class Audit:
             yield from self._apply(item, event, self._tasks.setdefault(event.serial, _History()))
 
     def gaps(self) -> Iterator[tuple[str, str]]:
-        """Report a problem unless the number of missing events equals the number that retention removed.
+        """Report a problem if retention does not explain exactly how many events are missing from the log.
 
         Call this method after passing in the last event.
         """

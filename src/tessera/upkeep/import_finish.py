@@ -23,9 +23,9 @@ from tessera.upkeep.rows import PendingLink
 def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
     """Plan the next step of finishing an import. Return True if another call is needed.
 
-    `is_busy` is true if this transaction also imports entries, and `to_hold` lists the queues that it pauses
-    for them. The new entries may change the rows that this function reads. A busy transaction therefore only
-    performs the last step, unpausing the queues, and leaves any earlier step to the next call.
+    Set `is_busy` if the same transaction also imports entries, and pass the queues that it pauses in
+    `to_hold`. Those entries could change the rows that the first two steps read, so these steps wait for the
+    next call. Only the last step, unpausing the queues, can run in such a transaction.
     """
     tx = plan.tx
     queues = plan.covered(names)

@@ -40,17 +40,18 @@ class LeftOut(Exception):
 
 
 class Conflict(LeftOut):
-    """Raised when different data in this store already uses an entry's id.
+    """Raised when an imported entry has the same id as different data in this store.
 
-    Later entries that refer to that id must not be attached to the existing data.
+    Later entries may refer to that id. The import must not link them to the store's existing data.
     """
 
 
 @dataclass(slots=True)
 class Relatives:
-    """Planned changes to one task: links to its parent and predecessor, and amounts to add to counters.
+    """Planned changes to one task's relationships.
 
-    The counters track the task's children, dependencies and dependents.
+    The `_id` fields link the task to its parent and its predecessor. The numbers are added to the task's
+    counts of children, dependencies and dependents.
     """
 
     task_id: str
@@ -79,7 +80,7 @@ class Plan:
 
     @property
     def defers_links(self) -> bool:
-        """True if this transaction adds task links that cannot be resolved until the import finishes."""
+        """True if this transaction postpones any link between tasks until the end of the import."""
         return bool(self._rows["defer_link"])
 
     def queue(self, name: str) -> QueueRow:
@@ -104,9 +105,10 @@ class Plan:
         return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
 
     def add(self, statement: str, source: Struct | None = None, /, **values: object) -> None:
-        """Plan one row to write with the SQL statement named `statement`.
+        """Plan to write one row by running the named SQL statement.
 
-        The statement's parameters are the fields of `source`, extended or overridden by `values`.
+        The fields of `source` and the keyword arguments become the statement's parameters. Keyword arguments
+        take precedence.
         """
         fields = {} if source is None else asdict(source)
         self._rows[statement].append(SimpleNamespace(**fields | values))
@@ -135,7 +137,7 @@ class Plan:
         self.relatives(other_id).dependents += 1
 
     def wait(self, task_id: str, is_child: int, number: int = 1) -> None:
-        """Add `number` to a task's count of unfinished dependencies, or of children if `is_child` is 1."""
+        """Plan for a task to wait for `number` more dependencies, or more children if `is_child` is 1."""
         relatives = self.relatives(task_id)
         relatives.pending_children += number * is_child
         relatives.pending_deps += number * (1 - is_child)
@@ -149,9 +151,9 @@ class Plan:
         self._incomplete[task_id] = queue
 
     def count_removed(self, what: str, name: str, versions: int) -> None:
-        """Record how many versions retention had removed before the export.
+        """Record how many old versions of a record or object are missing from the export.
 
-        `verify` uses this count to accept the gap in the version numbers.
+        Retention removed them. `verify` later uses this count, so that it does not report them as a problem.
         """
         if versions:
             self._removed[what, name] = self._removed.get((what, name), 0) + versions

@@ -107,7 +107,10 @@ class FileFigures(Answer, frozen=True):
 
 
 class LateQueue(Answer, frozen=True):
-    """The numbers of expired leases and overdue tasks in a queue, and how many seconds late the oldest is."""
+    """A queue's overdue work: its numbers of expired leases and overdue tasks.
+
+    `late_seconds` is how long the oldest of them has been overdue.
+    """
 
     expired_leases: int
     overdue_tasks: int
@@ -172,8 +175,9 @@ class ExportEntries(Model, frozen=True):
 class Exported(Answer, frozen=True):
     """A page of export entries, each with a `type`. `next` is the next page's cursor, or null at the end.
 
-    In format 2, `left_out` gives the reason for each item that could not be exported. `not_exported` counts
-    the data that an export of selected queues omits. It is set only on the first page of `queues`.
+    Format 2 adds two fields. `left_out` gives the reason for each item that could not be exported.
+    `not_exported` counts the store's other data, such as events and API keys, which exporting a queue does
+    not include. Only the first page for `what=queues` has these counts.
     """
 
     entries: list[Document]

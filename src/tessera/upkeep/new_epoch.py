@@ -1,10 +1,11 @@
 """Start a new epoch in a restored store: make its counters skip every number that was issued before.
 
 After a backup is made, the original store keeps issuing fencing tokens, cursors, event numbers and result
-numbers. The restored store does not know these numbers, but must not reuse them. Every counter therefore
-jumps past the time of the restore, expressed in microseconds since 1970. That time grows by a million per
-second, and no store issues numbers that fast for years. The new value thus exceeds every number issued
-before, even after an earlier restore of the same backup.
+numbers. The restored store does not know these numbers, but must not reuse them.
+
+Every counter therefore jumps past the current Unix time in microseconds. That value grows by a million per
+second, and no store can keep up with it for long. So the counters end up above every number issued before,
+even if the same backup was already restored once.
 
 See docs/decisions/backup-and-moving.md#a-restore-starts-a-new-epoch
 """

@@ -169,8 +169,8 @@ class Context:
     def seconds_left(self) -> float:
         """The number of seconds until the lease expires if no further heartbeat succeeds.
 
-        The estimate errs on the low side, because it assumes that the store handled the last successful
-        request at the moment the request was sent.
+        The real time left may be slightly longer. The estimate counts from when the last successful request
+        was sent, not from when the store received it.
         """
         return max(0.0, self._held.seconds_left)
 

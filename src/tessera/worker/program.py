@@ -48,11 +48,11 @@ def judge(
 ) -> Verdict:
     """Derive a task result from a command's exit code and output.
 
-    A nonzero exit code is a failure. With exit code 0, stdout must be a single JSON document, which becomes
-    the task's output. Empty stdout means null, and any other stdout is a failure.
+    A nonzero exit code is a failure. Otherwise stdout must be one JSON document, which becomes the task's
+    output. Empty stdout counts as null. Invalid JSON is a failure.
 
-    With `text`, the output is stdout as a string instead. If stdout is an agent's report (`run`), the text
-    output is the agent's final message.
+    With `text`, stdout is not parsed, and the output is a string. That string is the agent's final message if
+    the command ran an agent (`run` is set), and otherwise stdout itself.
     """
     if code != 0:
         return Verdict(

@@ -66,10 +66,10 @@ class LiveView:
             self._due_us = 0
 
     def _watch(self) -> Callable[[], None] | None:
-        """Refresh the dashboard and handle key presses until the user quits or must leave the dashboard.
+        """Refresh the dashboard and handle key presses. Return None when the user quits.
 
-        Return None if the user quits. Otherwise, return a function for the caller to run on the terminal's
-        normal screen, for example to answer a question.
+        Some actions, such as answering a question, need the terminal's normal screen. For those, close the
+        dashboard and return a function that performs the action.
         """
         with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
             size: ConsoleDimensions | None = None  # the size that was last drawn
@@ -104,8 +104,8 @@ class LiveView:
     def _may_pause(self) -> bool:
         """True if the selected row has a queue that can be paused or resumed.
 
-        The internal queue for agent limits cannot be paused here. Pausing that queue would not stop the
-        agents: it would only stop their questions about budgets.
+        Tessera uses an internal queue for questions about agents' budgets. The dashboard does not offer to
+        pause it, because that would stop the questions but not the agents.
         """
         queue = self._row.queue
         return queue in self._dashboard.paused or queue not in ("", agent_limits.QUEUE)
@@ -127,9 +127,8 @@ class LiveView:
     def _keep_selection(self) -> None:
         """Keep the same row selected after a refresh.
 
-        If the selected row has disappeared, select the row that is now at the same position. The exception is
-        a row whose details are open, which stays selected. If the user has not moved the selection, a new
-        question is selected automatically.
+        If that row is gone, select the row that took its position, unless the user is viewing the old row's
+        details. If the user has not moved the selection, jump to a new question when one appears.
         """
         rows, old = self._dashboard.rows, self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]

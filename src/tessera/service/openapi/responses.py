@@ -147,9 +147,8 @@ class Responses:
 def _result_models(row: Row) -> list[type[Any]]:
     """Return the models that an operation can return.
 
-    If the operation's result model has a tag, the model belongs to a union, and the union's members are read
-    from the operation's return annotation. A multi-step operation is a generator, so the generator's return
-    type is used.
+    Most operations have one. A model with a msgspec tag is part of a union, so look up the other members in
+    the operation's return annotation. If the operation is a generator, use the generator's return type.
     """
     if row.answer.__struct_config__.tag is None:
         return [row.answer]

@@ -119,9 +119,9 @@ class Checkpointer:
     def _is_read_only(self) -> bool:
         """Return True if the disk no longer accepts writes.
 
-        If the disk is still writable, also make sure that a read mark (a reader's position, stored in the
-        -shm file) points to the end of the WAL. If the disk becomes read-only later, queries can reuse that
-        mark instead of having to write one.
+        Otherwise, prepare for that case. A SQLite reader needs an entry in the -shm file (a read mark) that
+        points to the end of the WAL. Write one now if it is missing, so that queries still work if the disk
+        becomes read-only.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:
@@ -144,11 +144,11 @@ class Checkpointer:
             self._restart_wal(apsw.SQLITE_CHECKPOINT_RESTART, _RESTART_WAIT_MS)
 
     def _catch_up(self) -> None:
-        """Sync the database file and run a checkpoint before a WAL restart, so that the restart is brief.
+        """Sync the database file and run a checkpoint now, so that the coming WAL restart is quick.
 
-        SQLite syncs the database file only in a checkpoint that reaches the end of the WAL. While a writer is
-        busy, a passive checkpoint never reaches the end. The restart would then have to sync everything while
-        it blocks writers.
+        SQLite itself syncs that file only when a checkpoint has copied the whole WAL. Under constant writes,
+        a passive checkpoint never gets that far. The restart would then have to sync everything, and writers
+        would wait for it.
         """
         for _ in range(_CATCH_UPS):
             try:

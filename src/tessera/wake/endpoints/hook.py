@@ -55,9 +55,9 @@ class HookEndpoint:
         return await owner_liveness(self._row)
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return None, which means ready.
+        """Return None: this endpoint is always ready.
 
-        The agent's own queue holds the text until the agent can read it.
+        If the agent is busy, its own input queue keeps the text until the agent can read it.
         """
         return None
 
