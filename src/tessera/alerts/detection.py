@@ -67,7 +67,7 @@ class AlertChange(Struct, frozen=True):
 
 
 class DetectorState(Struct, frozen=True):
-    """The state that the node that sends alerts keeps between polls of the store."""
+    """What the alert detector remembers from one poll of the store to the next."""
 
     place: int | None = None  # the last event read, or None before the first poll
     last_activity: Mapping[str, int] = {}  # time of the latest activity in each queue
@@ -76,7 +76,7 @@ class DetectorState(Struct, frozen=True):
 
 
 class PollResult(Struct, frozen=True):
-    """The result of one poll: changes to alerts, the messages due per channel, and the delivery state."""
+    """The result of one poll: which alerts to open, update or close, and what each channel should send."""
 
     now: int
     changes: list[AlertChange]
@@ -222,7 +222,8 @@ def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[Aler
 def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
     """Return the time of each queue's latest activity, keyed by queue name.
 
-    The search of the event log goes back by the longest delay that any `stalled` rule specifies.
+    Only recent events are searched. If the longest `stalled` rule waits an hour, the search covers the last
+    hour.
     """
     lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
     if not lookback_us:

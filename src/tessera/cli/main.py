@@ -160,7 +160,7 @@ class Commands(Table):
         return help_ if cmd_name == "help" else super().get_command(ctx, cmd_name)
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the front page, which fits a terminal of 80 by 24."""
+        """Write the short help that `tessera --help` shows. It fits an 80 by 24 terminal."""
         self.format_usage(ctx, formatter)
         self.format_help_text(ctx, formatter)
         with formatter.section("Common commands"):
@@ -171,7 +171,7 @@ class Commands(Table):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Clean the environment variables that options are read from, then find the command."""
+        """Clean up the `TESSERA_*` environment variables, warn about typos, and find the command."""
         atexit.register(gc.freeze)  # the final garbage collection would take a tenth of a command's time
         environment.clean(os.environ)
         if args[:2] != ["wake", "hook"]:  # an agent shows its user whatever a hook prints
@@ -185,7 +185,11 @@ class Commands(Table):
             raise
 
     def _suggestions(self, ctx: click.Context, word: str) -> list[str]:
-        """Return the synonym of an unknown command, subcommands with that name, or the closest command."""
+        """Return the commands to suggest when `word` is not a command.
+
+        Try a synonym first (`kill` suggests `cancel`), then subcommands named `word`, then the closest
+        spelling.
+        """
         from difflib import get_close_matches
 
         if word in SYNONYMS:

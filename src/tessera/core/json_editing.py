@@ -38,7 +38,10 @@ def edited(text: str, after: Any) -> str:
 
 
 def _edit_once(text: str, at: int, before: Any, after: Any) -> str:
-    """Apply one edit that brings the value at offset `at` closer to `after`, and return the new text."""
+    """Add, remove or replace one value, and return the new text.
+
+    `before` is the JSON value at offset `at`. Repeated calls turn it into `after`.
+    """
     if not isinstance(before, dict | list) or type(before) is not type(after):
         return text[:at] + json.dumps(after, ensure_ascii=False) + text[_decode(text, at)[1] :]
     parts = _parts(text, at)

@@ -39,8 +39,8 @@ class RetentionMethods:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            Each retention period, with the number of items that it has removed. Also the signed root hash of
-            the Merkle tree that holds the receipts of removed tasks.
+            The retention periods, and how many items were removed under each. The receipts of removed tasks
+            are kept in a Merkle tree, and the response includes that tree's signed root hash.
         """
         return self._call("retention")
 

@@ -32,7 +32,7 @@ class Link(Row, frozen=True):
 
 
 class SavedState(Row, frozen=True):
-    """How many inputs (from `resume`) and how many checkpoints are stored for a task's next attempt."""
+    """The number of inputs and checkpoints saved for a task's next attempt. `resume` adds the inputs."""
 
     serial: int
     inputs: int

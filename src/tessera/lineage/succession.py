@@ -54,8 +54,8 @@ class Succession:
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
         """Create the replacement tasks and link them to their parents, children, dependencies and dependents.
 
-        `event_data` is added to each `requeued` event, except for children that are requeued only because
-        they were cancelled with their parent.
+        `event_data` is added to the `requeued` events. Some children are requeued only because they were
+        cancelled with their parent. Their events do not get `event_data`.
         """
         if not self._new:
             return

@@ -80,10 +80,12 @@ class WorkspaceRef(Model, frozen=True):
 class DefineRole(Model, frozen=True):
     """A request to create or update a role. Omitted fields stay unchanged.
 
-    `topic_id` is the Hedera topic that receives the role's claims. Omit it when using the local log.
-    `accounts` lists the accounts whose messages are valid in that topic, and defaults to the store's payer
-    account. `lease_seconds` is the default lease duration for the role's claims. If it is null, the queue's
-    setting applies.
+    `topic_id` is the Hedera topic that receives the role's claims. Omit it when using the local log. A
+    message in that topic counts only if it comes from one of the `accounts`. The default is the account that
+    the store uses to pay for its own messages.
+
+    `lease_seconds` is the default lease duration for the role's claims. If it is null, the queue's setting
+    applies.
     """
 
     workspace_id: WorkspaceId
@@ -260,7 +262,7 @@ class ListClaims(Model, frozen=True):
 
 
 class ClaimView(Answer, frozen=True):
-    """One attempt to claim a task. `fencing_token` is the token that the lease gets if the claim wins."""
+    """One attempt to claim a task. If the claim wins, its lease gets this `fencing_token`."""
 
     claim_id: str
     workspace_id: str
@@ -301,8 +303,8 @@ AccountId = Annotated[str, Meta(pattern=names.ENTITY_PATTERN)]
 class Proof(Answer, frozen=True):
     """The position of a claim's message in the log.
 
-    The status is `pending` until the message has been read back and its running hash recomputed. For a log on
-    a network, the consensus time is not certain while the status is `pending`.
+    The status changes from `pending` to `verified` once Tessera has read the message back and checked its
+    running hash. Until then, a `consensus_timestamp` from a Hedera network is provisional.
     """
 
     status: Literal["pending", "verified"]
@@ -391,10 +393,12 @@ class TopicRows(Model, frozen=True):
 class TopicVerified(Answer, frozen=True):
     """The result of verifying one topic.
 
-    `rows` and `claims` count the messages and stored claims that were checked. `contests` counts the distinct
-    leases that claims competed for. `unseen` counts claims whose messages the mirror node does not have yet.
-    `finding` is the first problem found, if any. `unread` explains why the topic could not be read. An unread
-    topic is not necessarily invalid.
+    `rows` is the number of messages checked, and `claims` is the number of stored claims checked. `contests`
+    is the number of leases that those messages competed for. `unseen` is the number of claims that have not
+    reached Hedera's mirror node yet.
+
+    `finding` is the first problem found, if any. If the topic could not be read, `unread` says why. Such a
+    topic may still be valid.
     """
 
     topic_id: str

@@ -145,7 +145,7 @@ class PendingProof(Row, frozen=True):
 
 
 class VerifiedPlace(Row, frozen=True):
-    """A verified position in a topic, from which verification can resume."""
+    """The last verified message in a topic. The next verification can start after it."""
 
     sequence_number: int
     consensus_timestamp: str

@@ -76,9 +76,9 @@ class Catalog:
         return addresses.resolve(self.book(), wanted, self.path)
 
     def contested(self) -> legacy_identities.Contested:
-        """Return the legacy identities (old `<host>.<identity>` names) that several agents shared.
+        """Return the old-style `<host>.<identity>` names that more than one agent used.
 
-        Each name maps to the new ids of the agents that had to give up the name.
+        Some of those agents were given new ids. The result maps each old name to these new ids.
         """
         return legacy_identities.read(self.root)
 

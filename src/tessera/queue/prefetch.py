@@ -71,7 +71,7 @@ def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
 
 
 def _named_reads(operation: str, request: object) -> Iterator[Read]:
-    """Yield the queries to prefetch for the queue and the task that a request names."""
+    """Yield the queries to prefetch for a request's `queue` and `task_id` fields."""
     if isinstance(queue := getattr(request, "queue", None), str):
         yield Read("queue_named", (queue,))
     if isinstance(task_id := getattr(request, "task_id", None), str):
@@ -113,10 +113,11 @@ def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
-    """Return the kinds and effect classes that the first claim accepts, and the number of tasks to read.
+    """Return `(kinds, effect classes, limit)` for the query that prefetches tasks to claim.
 
-    That number is the sum of the limits of all claims with the same API key and filters. Return None if the
-    first claim will be rejected.
+    The kinds and effect classes come from the first claim. `limit` is the total number of tasks requested by
+    that claim and by others with the same API key and filters. Return None if the first claim will be
+    rejected.
     """
     try:
         kinds, effects = (
@@ -191,9 +192,10 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
-    """Yield (query, result) pairs for the briefs that arrived together with the candidate tasks.
+    """Yield (query, result) pairs that answer the queries for briefs in advance.
 
-    Those queries then need not run. Yield nothing if any brief was too large to arrive with its task.
+    The task rows in `rows` already contain their briefs, so those queries need not run. A large brief is left
+    out of its row. In that case, yield nothing.
     """
     briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
     if all(brief.brief is not None for brief in briefs):

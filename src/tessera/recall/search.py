@@ -219,10 +219,10 @@ def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
 def _candidates(
     tx: Transaction, by_words: str, found: Sequence[Phrase], by_parts: str, misspelt: list[str]
 ) -> list[ReflexRow]:
-    """Find the indexed rows that may match a query, for later scoring.
+    """Find the indexed rows that may match a query. The caller scores them.
 
-    The statement `by_words` finds rows that contain any of the `found` terms. The statement `by_parts` finds
-    rows that contain trigrams from `misspelt`, which come from query words that are not in the index.
+    `by_words` and `by_parts` name two SQL statements. The first searches for `found`, the query's words that
+    are in the index. The second searches for `misspelt`, the three-letter pieces of the other words.
     """
     rows: list[ReflexRow] = []
     if found:

@@ -1,4 +1,4 @@
-"""A fair queue that serves every key at the same rate, however many items are queued under the key.
+"""A queue that gives each key an equal share of service. Queuing more items does not earn a key more.
 
 Items with the same key leave in arrival order.
 """
@@ -59,10 +59,9 @@ class FairQueue(Generic[T]):
         heappush(self._order, (self._charged[key], self._arrivals, key))
 
     def _prune(self) -> None:
-        """Forget the cost totals of idle keys, once idle keys far outnumber keys with queued items.
+        """Drop the running totals of keys that have no items, once there are many such keys.
 
-        A total is kept if it exceeds the queue's virtual time (`_now`), because it would still delay the
-        key's next item.
+        Keep any total above `_now`. That key has had more than its share, so its next item must still wait.
         """
         if len(self._charged) > 2 * len(self._queues) + 100:
             self._charged = {

@@ -17,16 +17,17 @@ class WritableConnection(Protocol):
     transport: asyncio.Transport
 
     def linger(self) -> None:
-        """Close the connection after briefly discarding further input."""
+        """Read and discard input for a moment, then close the connection."""
 
     def on_fast_response(self, writer: FastPathWriter) -> None:
-        """Continue after a fast-path response has been written."""
+        """Close the connection, start the next request or go idle. Called after a fast-path response."""
 
 
 class AsgiWriter:
-    """The response writer for a request on the ASGI path. Uvicorn also uses it as that request's transport.
+    """Writes the response to a request that goes through ASGI.
 
-    Writing a response in one call costs a third as much as sending two ASGI messages.
+    It writes the whole response in one call, which costs a third as much as sending two ASGI messages.
+    Uvicorn also uses this object as the request's transport.
     """
 
     __slots__ = ("_connection", "_cycle", "write")
@@ -71,7 +72,10 @@ class AsgiWriter:
 
 
 class FastPathWriter:
-    """The response writer for a fast-path request, which also stands in for uvicorn's request cycle."""
+    """Writes the response to a request that bypasses ASGI (see `fast_path.py`).
+
+    Uvicorn also uses this object in place of its own `RequestResponseCycle`.
+    """
 
     __slots__ = ("_connection", "disconnected", "keep_alive", "response_complete")
 

@@ -9,12 +9,11 @@ from tessera.core.runtime import Runtime
 
 
 class Clock:
-    """A thread-safe, monotonic clock that follows the database's clock.
+    """A thread-safe clock that follows the database's clock but never goes backwards.
 
-    It never returns a time earlier than one that this process or the store has already seen. If the
-    database's clock jumps back, for example after a failover, time keeps advancing from the last value. If
-    the database's clock is only slightly behind, this clock waits for it to catch up, so that skew does not
-    accumulate.
+    It also never returns a time before the store's latest timestamp. If the database's clock jumps far back,
+    for example after a failover, this clock keeps running from its last value. After a small step back, this
+    clock stands still until the database's clock catches up, so that the two do not drift apart.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -39,4 +38,4 @@ class Clock:
 
 
 def _never() -> None:
-    """Return None, which means that no test has overridden the time and the database's clock is used."""
+    """Return None. This replaces the test clock outside tests, so that the database's clock is used."""

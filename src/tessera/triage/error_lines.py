@@ -129,9 +129,9 @@ def _messages(lines: list[str]) -> list[str]:
 
 
 def _with_continuation(lines: list[str], number: int) -> str:
-    """Return the line at index `number`, joined with any lines that continue it.
+    """Return the line at index `number`.
 
-    A line is continued if it only introduces the details that follow, as `Error: 400 {` does.
+    If it only introduces details, as `Error: 400 {` does, append the lines that hold those details.
     """
     first, *following = lines[number : number + 1 + _CONTINUATION_LINES_MAX]
     if not following or not _CONTINUES.search(first):

@@ -28,9 +28,10 @@ class DoneInMinute(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that was dismissed or may have been requeued.
+    """A dead task that someone may already have dealt with.
 
-    `name` is the name of the task's queue. `cancel_reason` is set if the task was dismissed.
+    Either it was dismissed, and `cancel_reason` is set, or it is part of a chain of requeues. `name` is the
+    name of the task's queue.
     """
 
     name: str
@@ -39,10 +40,10 @@ class HandledDead(Row, frozen=True):
 
 
 class EditRow(Row, frozen=True):
-    """A task's values before an edit.
+    """A task's values before an edit, saved so that the edit can be undone.
 
-    `brief` and `title` are set only if the edit changed them. `edited_since` is nonzero if a later edit is
-    still in effect.
+    `brief` and `title` are set only if the edit changed them. `edited_since` is nonzero if the task was
+    edited again afterwards, unless those later edits were undone.
     """
 
     serial: int
@@ -77,9 +78,9 @@ class JobCost(Row, frozen=True):
 
 
 class FamilyCosts(Row, frozen=True):
-    """The total cost of the model jobs of a task and its descendants.
+    """The combined cost of the model jobs that ran for a task and for its descendants.
 
-    `under_usd` is the descendants' share.
+    `under_usd` is the cost for the descendants alone.
     """
 
     jobs: int
@@ -90,8 +91,8 @@ class FamilyCosts(Row, frozen=True):
 class DailyCost(Row, frozen=True):
     """The total cost of one day's model jobs for one queue, worker and model.
 
-    Retention keeps the costs of removed tasks in this form. `day` counts days since 1970. `worker` is empty
-    if the worker is unknown.
+    When old tasks are removed, their costs are kept as these daily totals. `day` counts days since 1970.
+    `worker` is empty if the worker is unknown.
     """
 
     day: int

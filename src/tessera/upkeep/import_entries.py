@@ -138,7 +138,10 @@ def _read(document: Raw, index: int) -> Entry:
 
 
 def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
-    """Return the (queue, kind, effect class) combinations of the tasks that the caller may import."""
+    """Return the (queue, kind, effect class) of each task in `entries`.
+
+    Skip tasks that the caller cannot import.
+    """
     lanes = set()
     for entry in entries:
         if isinstance(entry, TaskEntry | RemovedEntry):

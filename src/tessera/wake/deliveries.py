@@ -21,9 +21,9 @@ from tessera.wake.store import Transaction
 
 
 class Delivery(msgspec.Struct, frozen=True):
-    """A wake that is leased for one delivery attempt, with flags for how far earlier attempts got.
+    """A wake that is leased for one delivery attempt.
 
-    Only attempts on the same endpoint are considered.
+    The `*_before` flags say what earlier attempts on the same endpoint have already done.
     """
 
     message: MessageRow
@@ -146,7 +146,8 @@ def note_phase(tx: Transaction, message_id: str, lease_id: str, phase: str) -> b
 def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason: str | None) -> str:
     """Record a delivery attempt's outcome and return the wake's state.
 
-    If the attempt has lost its lease, only the attempt's own row can be updated. The wake is left unchanged.
+    If the attempt has lost its lease, the wake does not change. A late success is still recorded on the
+    attempt.
     """
     row = message(tx, message_id)
     if row.lease_id != lease_id:
@@ -237,8 +238,8 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
 def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
     """Record the activity that an agent's hook reported, and acknowledge the wakes the agent received.
 
-    A prompt can quote the id of any wake, so not every reported id is acknowledged. The wake must be assigned
-    to the agent's endpoint, or to an earlier endpoint that the agent's endpoint replaced.
+    The hook reports every wake id in the prompt, and a prompt may quote another agent's wake. So a wake is
+    acknowledged only if it was meant for this endpoint, or for the endpoint that this one replaced.
     """
     endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [

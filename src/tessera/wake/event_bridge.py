@@ -68,7 +68,10 @@ class Rule(Struct, frozen=True, forbid_unknown_fields=True):
     text: Annotated[str, Meta(min_length=1, max_length=4_000)] = TEXT
 
     def types(self) -> frozenset[str]:
-        """Return the matching event types, expanding `ready` to all events that make a task claimable."""
+        """Return the event types that this rule matches.
+
+        In a rule, `ready` stands for any event that makes a task claimable.
+        """
         named = [self.on] if isinstance(self.on, str) else self.on
         return frozenset(
             event_type for name in named for event_type in (READY_EVENTS if name == "ready" else (name,))

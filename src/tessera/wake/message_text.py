@@ -1,6 +1,6 @@
-"""Sanitizing of a wake's text, and framing it between a header line and a closing line.
+"""Prepare a wake's text for delivery: replace control characters, and add a header and a closing line.
 
-Both keep the text from acting as keystrokes or as an agent command.
+Both steps stop the receiving program from treating the text as keystrokes or as a command.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def _escape(char: str) -> str:
 
 
 def head(message_id: str) -> str:
-    """Return the start of a wake's text, which identifies the wake on screens and in prompts."""
+    """Return `[Tessera wake ID`, the start of a wake's text. It marks the wake on a screen or in a prompt."""
     return f"[Tessera wake {message_id}"
 
 

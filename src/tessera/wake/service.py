@@ -79,7 +79,11 @@ class Service:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *args)
 
     async def start(self) -> None:
-        """Prepare for requests: mark pty endpoints as stale, prune events and update the capture file."""
+        """Prepare to handle requests.
+
+        Mark terminal endpoints as stale until they reconnect, and delete old events. Add any missing wakes to
+        the capture file, which logs every accepted wake.
+        """
         self._instance = await self.run(lambda tx: str(tx.one("instance").value))
         await self.run(endpoint_registry.all_stale)
         await self.run_blocking(self.store.prune)

@@ -12,11 +12,11 @@ PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again,
 
 
 class CircuitBreaker:
-    """A counter of failures that are probably caused by the worker's setup, such as a missing program.
+    """Counts failures that probably come from the worker's setup, such as a missing program.
 
-    Until the command has succeeded once, a setup failure is not blamed on the task: the task is released
-    without counting a failure. After the first success, setup failures do count against their tasks. After
-    too many similar failures, the breaker opens and the worker must stop.
+    If the command has never succeeded, the worker releases the task and the task's failure count stays the
+    same. Once the command has succeeded, such a failure counts like any other. After too many similar
+    failures, the breaker opens and the worker must stop.
     """
 
     def __init__(self) -> None:

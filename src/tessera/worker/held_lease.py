@@ -109,17 +109,18 @@ class HeldLease:
         self._made_progress = True
 
     def may_have_changed(self, fencing_token: int) -> bool:
-        """Return True if this worker's own renewal of the lease may have replaced `fencing_token`.
+        """Return True if `fencing_token` may be out of date only because this worker renewed the lease.
 
-        If so, a `StaleLease` error for that token does not prove that the lease is lost.
+        A renewal issues a new token. A `StaleLease` error for the old token then does not prove that the
+        lease is lost.
         """
         return fencing_token in (self._renewing_token, self.lease.fencing_token - 1)
 
     async def sleep_until_due(self, seconds: float) -> None:
         """Sleep for `seconds`, until the next heartbeat is due.
 
-        Wake early if the handler reports progress, but not within a second of the last heartbeat that carried
-        progress.
+        Wake early if the handler reports progress. Even then, wait until a second has passed since progress
+        was last sent.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
@@ -130,9 +131,9 @@ class HeldLease:
     async def heartbeat(self) -> tuple[LeaseStatus, float]:
         """Send a heartbeat. Return the lease's status and the seconds until the next heartbeat is due.
 
-        If the store is slow, wait for its response until the lease has certainly expired. The heartbeat also
-        renews the lease if the work is still active and the hard deadline is near. (The hard deadline is the
-        time past which heartbeats alone cannot extend a lease.)
+        Heartbeats can extend a lease only up to its hard deadline. If that deadline is near and the work is
+        still active, this also renews the lease. If the store is slow, keep waiting for its response until
+        the lease has certainly expired.
         """
         progress, self._unsent_progress = self._unsent_progress, {}
         self._has_progress.clear()
@@ -255,14 +256,14 @@ class HeldLease:
         )
 
     async def was_handed_back(self) -> bool:
-        """Return True if the lease holder itself ended the lease, with a submit, split, park or release.
+        """Return True if the lease ended with a submit, split, park or release.
 
-        A submit is recognized by a stored result with this lease's fencing token. A split, park or release is
-        recognized by ruling out the alternatives:
+        A submit leaves a stored result with this lease's fencing token. The other three leave no such result,
+        so they are assumed if all of these hold:
 
-        - If the lease had expired, the task's failure count would have increased.
-        - If the task had been cancelled, its state would say so.
-        - If the store had rejected the holder's last request, the lease would still be active.
+        - The lease is no longer active.
+        - The task was not cancelled.
+        - The task's failure count is unchanged, so the lease did not expire.
         """
         lease = self.lease
         try:
@@ -276,10 +277,10 @@ class HeldLease:
         return lease.fencing_token in tokens or (uncounted and not is_live)
 
     def limit_wait(self, seconds: float, *, results: bool) -> None:
-        """Limit the time allowed for releasing the lease, because the worker is shutting down.
+        """Allow at most `seconds` for releasing the lease, because the worker is shutting down.
 
-        With `results`, the limit also applies to submitting a result. The result is lost if the time runs
-        out.
+        If `results` is True, the same limit applies to submitting a result. A result that is not submitted in
+        time is lost.
         """
         self._release_seconds = seconds
         if results:

@@ -41,8 +41,8 @@ def expand(store: Tessera, prefix: str) -> str:
 
     If `prefix` is already a full id, or matches no task, it is returned unchanged.
 
-    Raises `NotFound`, listing the candidates, if several tasks match. The same error is raised if `prefix`
-    ends in the middle of a number in a user-chosen id: a user who types `job-1` does not mean `job-10`.
+    Raises `NotFound`, listing the candidates, if several tasks match. It also refuses to expand `job-1` to
+    `job-10`: a prefix must not cut a number in two, unless Tessera generated the id.
     """
     if not is_unknown(store, prefix):
         return prefix

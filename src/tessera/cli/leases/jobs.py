@@ -62,12 +62,14 @@ def register(store: Tessera, emit: Any, task_id: str, fencing_token: int, job_id
 def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
     """Update a job's status, usage or cost.
 
-    Omitted values are unchanged. If the job should be stopped, the output shows the status
-    `cancel_requested`. After an hour without an update, a job in that status ends as `incomplete`. Later
-    updates still record the job's cost.
+    Values that you omit stay the same.
 
-    If you mark a job as cancelled while its task's lease is still active, the attempt fails, as with `tessera
-    submit --failed`.
+    When a task's lease ends, Tessera asks its running jobs to stop by setting their status to
+    `cancel_requested`. If you see that status, stop the job. If such a job gets no update for an hour, it
+    becomes `incomplete`. You can still record its cost after that.
+
+    If you mark a job as cancelled while its task is still leased, the attempt fails, as with `tessera submit
+    --failed`.
 
     \b
     Example:

@@ -90,9 +90,10 @@ def sent(
 ) -> None:
     """List the messages that an agent has sent.
 
-    The header shows how complete the list is. `since T` means complete from Unix time T (in milliseconds).
-    `partial` means that a message is still being sent or was interrupted. `unavailable` means that the agent
-    has no ledger (its record of sent messages). Fails if the ledger is damaged.
+    The header says whether the list is complete. `since T` means that it has every message sent since T, a
+    Unix time in milliseconds. `partial` means that a send is still running or was interrupted. `unavailable`
+    means that the agent has no ledger (its record of sent messages). The command fails if the ledger is
+    damaged.
 
     \b
     Example:

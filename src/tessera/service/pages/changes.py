@@ -73,7 +73,10 @@ class Changes:
         return found if found is not None and found.key_id == request.caller.key_id else None
 
     def latest(self, request: PageRequest) -> list[Progress]:
-        """Return the signed-in key's changes that affected any task, newest first."""
+        """Return the changes that the signed-in API key started, newest first.
+
+        Changes that affected no task are omitted.
+        """
         own = [
             change
             for change in self._progress.values()
@@ -245,8 +248,7 @@ class Changes:
     async def _affected_batches(self, request: PageRequest, change_id: str) -> AsyncIterator[list[str]]:
         """Yield the ids of the tasks that a bulk change affected, in batches.
 
-        The first item of each batch is not an id. It says what happened to the batch's tasks, such as being
-        cancelled or edited.
+        Each batch starts with a label that says what happened to its tasks: `[_CANCELLED, id, id, ...]`.
         """
         beyond = 0
         while True:

@@ -22,7 +22,10 @@ _FORM: Final = b"sign-in form"
 
 
 class Session(Struct, frozen=True):
-    """A signed-in API key, with its CSRF token and its expiry time on the monotonic clock."""
+    """One sign-in to the web UI with an API key.
+
+    `form_token` is the CSRF token. The session expires at `until_us` on the monotonic clock.
+    """
 
     caller: Caller
     key_sha256: str

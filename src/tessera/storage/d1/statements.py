@@ -68,7 +68,7 @@ class BoundStatement(NamedTuple):
 
 
 class Part(NamedTuple):
-    """An SQL expression, with its own parameters, that is used in place of a parameter value."""
+    """An SQL expression and its parameters. Pass it as a parameter value to embed it in another statement."""
 
     text: str
     values: Sequence[object]
@@ -205,10 +205,10 @@ class Prepared:
         return f"(select total({self.row_size}) from ({self.text}))"
 
     def is_now(self, limit: int = -1, offset: int = 0) -> str:
-        """Return an SQL expression that summarizes the statement's current result, to detect changed rows.
+        """Return an SQL expression that condenses this query's rows into one string, to detect changes.
 
-        Each row is reduced to a fingerprint, which is a string built from `compared_columns`. The expression
-        sorts the fingerprints, applies `limit` and `offset`, and joins them. It is null if there are no rows.
+        Each row becomes a fingerprint, which is a string built from `compared_columns`. The expression sorts
+        the fingerprints, applies `limit` and `offset`, and joins them. It is null if there are no rows.
         """
         fingerprint = " || ',' || ".join(
             _FINGERPRINT[self._compared_as[field]].format(field) for field in self.compared_columns
@@ -219,10 +219,11 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return an SQL condition that checks that many reads of this statement still return the same rows.
+        """Return an SQL condition that repeats several earlier reads and is true if no result has changed.
 
-        The condition takes one parameter, a JSON array with an inner array for each read. An inner array
-        holds the read's parameter values, followed by the value that the `is_now` expression should have.
+        All the reads use this query, each with its own parameter values. The condition takes one parameter, a
+        JSON array with an entry per read: `[value, value, ..., expected]`. `expected` is the string that the
+        `is_now` expression should produce.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
@@ -231,7 +232,7 @@ class Prepared:
         )
 
     def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
-        """Return a sorted list with one comparison string per row, in the format that `is_now` uses."""
+        """Return the sorted fingerprints of `rows_read`, as `is_now` would compute them in SQL."""
         fields = [(field, self._compared_as[field]) for field in self.compared_columns]
         return sorted(
             ",".join(_fingerprint(getattr(row, field), how) for field, how in fields) for row in rows_read
@@ -368,7 +369,7 @@ def combined(terms: Iterable[BoundStatement]) -> Iterator[tuple[list[str], list[
 
 @cache
 def prepared() -> Mapping[str, Prepared]:
-    """Return the features' statements and the D1 engine's own, keyed by name. Loaded once per process."""
+    """Return all statements that D1 can run, keyed by name. They are loaded once per process."""
     statements = {**catalogue.load(dialect=catalogue.D1), **catalogue.load(("storage/d1",), catalogue.D1)}
     return {name: Prepared(statement) for name, statement in statements.items()}
 
@@ -381,14 +382,18 @@ def bind_named(name: str, /, **params: object) -> BoundStatement:
 
 @cache
 def _for_one_row() -> Mapping[str, Prepared]:
-    """Return the single-row SQLite versions of D1's multi-row statements."""
+    """Return the SQLite version of each statement that writes many rows at once on D1.
+
+    The SQLite version writes one row.
+    """
     return {name: Prepared(catalogue.stores()[name]) for name, entry in prepared().items() if entry.as_rows}
 
 
 def for_one_row(name: str, values: Sequence[object]) -> BoundStatement:
-    """Return the named write statement, bound for a single row.
+    """Bind `values` to the write statement `name`, to write one row.
 
-    `values` must be in the parameter order of the statement's D1 version, even if that version is multi-row.
+    Give `values` in the order of `prepared()[name].params`. If that statement writes many rows at once, its
+    single-row SQLite version is used instead, and the values are reordered to match.
     """
     statement = prepared()[name]
     if statement.as_rows:

@@ -24,7 +24,7 @@ class Unlocked(Exception):
 
 
 class MissingLocks:
-    """The locks that one run of an operation needed but did not hold. Falsy if no rerun is needed."""
+    """The locks that an operation needed but did not hold. True if the operation must run again."""
 
     __slots__ = ("_stop_early", "not_before", "serials", "statements")
 
@@ -38,10 +38,11 @@ class MissingLocks:
         return bool(self.serials or self.statements or self.not_before)
 
     def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Record that the operation read tasks that are unlocked, or newer than the transaction's timestamp.
+        """Record tasks that force the operation to run again.
 
-        `serials` are the row numbers of the unlocked tasks. `not_before` is the earliest timestamp that the
-        next run may use, or 0.
+        `serials` are the row numbers of tasks that it read without a lock. If a task was changed after the
+        transaction's timestamp, `not_before` is the time of that change, and the next run must not use an
+        earlier timestamp. Otherwise `not_before` is 0.
         """
         self.serials.update(serials)
         self.not_before = max(self.not_before, not_before)
@@ -49,7 +50,7 @@ class MissingLocks:
             raise Unlocked
 
     def add_statement(self, key: LockKey, lock: Prepared) -> None:
-        """Record a lock from `locks_postgres.sql` that is not held."""
+        """Record that the operation still needs `lock`, a locking statement from `locks_postgres.sql`."""
         self.statements[key] = lock
         if self._stop_early:
             raise Unlocked

@@ -72,7 +72,7 @@ class Readers:
         self._closed = False
 
     def until(self) -> int:
-        """Return the time at which a query that starts now should stop retrying an unreachable database."""
+        """Return the retry deadline for a query that starts now. Pass it to `read_until`."""
         return self._database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
 
     def read(self, query: Verb, *args: Any) -> Any:
@@ -122,10 +122,10 @@ class Readers:
                 self._slots += 1
 
     def _take(self) -> Pipeline | None:
-        """Return an idle connection, or None if the caller must open a new one.
+        """Return an idle connection. If there is none, reserve a slot in the pool and return None.
 
-        With None, a slot in the pool is reserved for the new connection. Idle connections are preferred, so
-        that queries still run when the server accepts no more connections.
+        The caller must then open a new connection. Idle connections come first, so that queries still run
+        when the server accepts no more connections.
         """
         with self._changed:
             free = self._changed.wait_for(
@@ -158,7 +158,7 @@ class Readers:
         return pipeline
 
     def _run_query(self, pipeline: Pipeline, query: Verb, args: tuple[Any, ...]) -> Any:
-        """Run a query, and return once everything it may have seen is durable."""
+        """Run a query. Before returning, wait until every commit that was visible to the query is durable."""
         database, rejection = self._database, None
         try:
             tx = PostgresSnapshot(database, pipeline)
@@ -178,9 +178,10 @@ class Readers:
         return result
 
     def _await(self, tx: PostgresSnapshot, pipeline: Pipeline) -> None:
-        """Wait until the data that a query saw is durable.
+        """Wait until the data that a query read is durable.
 
-        The timeout is shorter while no standby is confirming commits, since a query is safe to retry.
+        If the standby servers have stopped confirming commits, give up sooner than a write would. The caller
+        can safely retry a query.
         """
         disk = self._database.disk
         try:

@@ -1,4 +1,4 @@
-"""Catalogue statements prepared for one SQLite connection."""
+"""Prepare the named statements from the `.sql` files for use on one SQLite connection."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ class Prepared:
     def save_all(self, rows: Sequence[Any]) -> int:
         """Run the statement once for each row. Return the number of runs that changed something.
 
-        Each run is checked separately, because `total_changes()` would give the wrong number. It also counts
-        writes to the FTS5 search index, which SQLite defers until a later statement starts.
+        This checks each run separately instead of using `total_changes()`. That total would include earlier
+        writes to the FTS5 search index, because SQLite defers them until another statement starts.
         """
         bind, changes, changed = self.bind_row, self.connection.changes, 0
         assert bind is not None, f"{self.name} has too few parameters for a row"
@@ -84,7 +84,10 @@ class Prepared:
 
 
 class Remembered(Prepared):
-    """A query whose results are cached until one of the statements in its `remembered until` list runs."""
+    """A query that caches its results.
+
+    In the `.sql` file, the query's `remembered until` line names the statements that clear the cache.
+    """
 
     __slots__ = ("rows",)
 

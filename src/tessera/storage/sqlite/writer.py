@@ -50,7 +50,7 @@ class SqliteTransaction(PendingTransaction):
         self.renew(0)
 
     def renew(self, overdue_processed: int) -> None:
-        """Reset for the next operation, with a new timestamp. This is cheaper than creating an object."""
+        """Reuse this object for the next operation, with a new timestamp. A new object would cost more."""
         self.now = self._writer.clock.instant()
         self.overdue_processed = overdue_processed
         self.wrote = False
@@ -173,7 +173,7 @@ class Writer:
         run_grouped(jobs, self._run_operation)
 
     def _run_operation(self, job: Job, verb: Verb, args: tuple[Any, ...]) -> Any:
-        """Run an operation, first processing any overdue work that it reports."""
+        """Run an operation. If it raises `Overdue`, do the overdue work and then run the operation again."""
         tx = self._transaction
         tx.passed_over.clear()
         if (backlog := job.backlog) is not None:
@@ -199,9 +199,8 @@ class Writer:
     def commit(self) -> int:
         """Write the task counts, events and timestamp, and commit.
 
-        Returns the number of the commit that must be on disk before results are delivered. If the transaction
-        wrote anything, that is its own commit. Otherwise it is the latest commit that the transaction could
-        see.
+        Return a commit number. The caller must hold back the results until that commit is on disk. If the
+        transaction wrote nothing, this is the number of the latest commit that it could see.
         """
         pending = self.pending
         if self.watch is not None and (pending.ready or pending.events or self._foreign):
@@ -236,7 +235,7 @@ class Writer:
         self.forget()
 
     def forget(self) -> None:
-        """Clear the cached rows, and the cached times at which each queue next has work due."""
+        """Clear the cached rows and each queue's cached next deadline."""
         self.alarms.clear()
         for statement in self.prepared.values():
             if isinstance(statement, Remembered):

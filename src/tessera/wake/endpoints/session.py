@@ -21,26 +21,30 @@ from tessera.wake.states import Result
 
 
 class SessionEndpoint:
-    """An endpoint that sends wakes to a live agent session through the agent program's own message channel.
+    """An endpoint that sends wakes through an agent program's own message channel, instead of typing them.
 
-    The session either was discovered by the service or runs inside a terminal that was attached as an
-    endpoint.
+    It serves two kinds of agent session: those that the service discovered, and those that run in an attached
+    terminal.
     """
 
     def __init__(self, row: EndpointRow, session: Session | None, sessions: LiveSessions) -> None:
         self._row, self._session, self._sessions = row, session, sessions
 
     async def identify(self) -> Liveness:
-        """Report the endpoint as live if its session is found, or stale if only the process remains."""
+        """Return whether the endpoint is live, stale or ended.
+
+        It is live if its session was found. It is stale if the session is missing but its process has not
+        ended.
+        """
         if self._session is not None:
             return ALIVE
         liveness = await owner_liveness(self._row)
         return liveness if liveness.state in states.ENDED else Liveness(states.STALE, "session_not_found")
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return why the session cannot receive a wake now.
+        """Return None if the session can receive a wake now, or else the reason why it cannot.
 
-        Return None if the session's status is idle or unknown.
+        A session whose status is unknown counts as idle.
         """
         session = await self._current()
         if session is None:

@@ -90,8 +90,8 @@ def _is_own_socket(path: object) -> bool:
 async def deliver(session: Session, message_id: str, text: str) -> Result:
     """Write a wake to the session's socket.
 
-    The wake is sent with priority `later`. If it arrives while the agent is working on a turn, it then starts
-    a new turn afterwards. Priority `next` would merge it into the current turn.
+    The wake has priority `later`, so a busy agent finishes its current turn and handles the wake in a new
+    one. With priority `next`, the wake would join the current turn.
     """
     line = {
         "msgV": 1,
