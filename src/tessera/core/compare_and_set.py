@@ -6,9 +6,9 @@ from tessera.core.errors import VersionConflict
 
 
 def next_version(current: int | None, expected: int | None, what: str) -> int:
-    """Return the next version number, or raise `VersionConflict` if `current` is not the expected version.
+    """Return the next version number, or raise `VersionConflict` if `current` differs from `expected`.
 
-    None means that the item does not exist yet. `what` names the item in the error message.
+    A version of None means that the item does not exist yet. `what` names the item in the error message.
     """
     if current != expected:
         state = "does not exist" if current is None else f"is at version {current}"

@@ -33,8 +33,8 @@ class ExportMethods:
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 2 includes all data. Format 1 omits whatever a
-                program that reads only format 1 would reject.
+            format: The version of the export format. Format 2 includes all data. Format 1 leaves out some
+                data, so that older programs can read the export.
 
         Returns:
             The `entries` as JSON values, and the `next` cursor, which is None on the last page.

@@ -119,16 +119,15 @@ class TriageMethods:
             task_ids: The tasks' ids.
             change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
                 calls.
-            downstream: Also requeue the parent and dependent tasks that died for lack of these tasks'
-                results.
-            from_scratch: Restart the tasks in `task_ids` without their children, resume inputs and
-                checkpoints.
+            downstream: Also requeue parents and dependents that died because these tasks gave no result.
+            from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
+                checkpoints, their children, or the inputs that they were resumed with.
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
             A summary with the `change_id`. `requeued` maps each old task id to its successor's id.
-            `passed_over` gives the reason for each skipped task. `warnings` reports tasks that still lack a
-            result that they need.
+            `passed_over` gives the reason for each skipped task. `warnings` reports tasks that are still
+            missing another task's result.
         """
         from tessera.triage.bulk_requeue import BulkRequeue  # imported lazily: few programs need it
 
@@ -285,8 +284,8 @@ class TriageMethods:
     def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        New tasks that the change created by requeuing are cancelled, unless they have been claimed. Tasks
-        that the change cancelled are requeued. Dismissals and edits are reverted. The undo uses several
+        If the change requeued tasks, the new tasks are cancelled, unless they have been claimed. If it
+        cancelled tasks, they are requeued. Dismissals and edits are reverted. The undo uses several
         transactions.
 
         Args:

@@ -26,9 +26,10 @@ class Prerequisite(Struct, frozen=True):
 
 
 class Links:
-    """A cache of the current task in each lineage (chain of requeues).
+    """A cache of tasks and their children and dependencies.
 
-    The cache also contains the children and dependencies of those tasks.
+    Requeuing replaces a task with a new one. For each such chain of tasks (a lineage), the cache holds the
+    current task.
     """
 
     def __init__(self, tx: Transaction) -> None:
@@ -40,7 +41,7 @@ class Links:
         self._without_output: set[int] = set()
 
     def load(self, serials: Iterable[int]) -> list[TaskRow]:
-        """For each given task, load the current task in its lineage (chain of requeues).
+        """Load the given tasks. For a task that was requeued, load its current replacement instead.
 
         Return only the tasks that were not loaded before.
         """
@@ -59,7 +60,7 @@ class Links:
         self.rows |= tasks.numbered(self._tx, set(serials) - self.rows.keys())
 
     def current(self, serial: int) -> TaskRow:
-        """Return the task that currently stands in for the given task after any requeues.
+        """Return the task's current replacement if it was requeued, or else the task itself.
 
         Call `load` first.
         """
@@ -81,9 +82,9 @@ class Links:
         return list(found.values())
 
     def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
-        """Return True if retention has removed something that a task needs in order to run again.
+        """Return True if a task cannot run again because retention has deleted data that it needs.
 
-        This can be one of the task's children or dependencies, or the output of a task in `needed`.
+        The deleted data may be a child, a dependency, or the output of a task in `needed`.
         """
         sources = [task.serial] if task.dependencies else self.lineages.serials(task.serial)
         return not self._incomplete.isdisjoint(sources) or any(
@@ -115,13 +116,13 @@ class Links:
 def waiters_of(
     tx: Transaction, lineages: Lineages, serials: Iterable[int], *waiter_states: int
 ) -> dict[int, list[Link]]:
-    """Find the parents and dependents of the failed tasks in the given lineages (chains of requeues).
+    """Return the links from failed tasks to their parents and dependents (their waiters).
 
-    Only parents and dependents in one of `waiter_states` are included. Return their links, keyed by the
-    serial (row number) of each lineage's first task.
+    A lineage is a task plus the tasks that replaced it through requeues. This checks every failed task in the
+    lineages of `serials`. A task that was never requeued is assumed to have failed.
 
-    A given task that was never requeued is assumed to have failed. Links to children that were already
-    replaced are omitted.
+    A link is left out if the waiter's state is not in `waiter_states`, or if the waiter is a parent whose
+    child was already replaced. The result is keyed by the serial (row number) of each lineage's first task.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()
@@ -142,9 +143,9 @@ def waiters_of(
 
 
 def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:
-    """Return True if a failed task has a parent or dependent that is dead and was not requeued.
+    """Return True if a parent or dependent of `failed` is dead and has not been requeued.
 
-    The check also covers the other failed tasks in the same lineage (chain of requeues).
+    If `failed` is part of a chain of requeues, the other failed tasks in the chain are checked too.
     """
     lineages = Lineages(tx, [failed.serial])
     dead = [

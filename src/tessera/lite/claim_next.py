@@ -87,8 +87,8 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
 
 
 def payer_of(proof: Proof) -> str:
-    """Return the account that paid for the message in a proof.
+    """Return the account that paid the fee for the proof's log message.
 
-    If a role lists no trusted accounts, only messages from this account are valid.
+    This is the store's own account. It is the only trusted account for a role that lists none.
     """
     return proof.transaction_id.partition("@")[0]

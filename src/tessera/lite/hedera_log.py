@@ -56,7 +56,11 @@ class HederaLog:
         return (yield Work(partial(self._append, topic_id, message), outside=True))
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, then poll the mirror for all messages from `after + 1` to the new one."""
+        """Append a claim message, then wait until the mirror node has it.
+
+        Return the proof and the messages from sequence number `after + 1` through the new one. The messages
+        are None if the mirror does not have them in time.
+        """
         proof = yield from self.append(topic_id, message)
         return proof, (yield from wait_for_rows(self, topic_id, after, proof.sequence_number))
 

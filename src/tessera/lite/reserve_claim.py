@@ -66,8 +66,10 @@ class Reserve(Struct, frozen=True):
 class Reserved(Struct, frozen=True):
     """A reserved claim that is ready to be appended to the log.
 
-    `task` is the keyed hash of the task id, as it appears in the log. `accounts` lists the accounts whose
-    messages are valid. If the list is empty, only the store's payer account is trusted.
+    `task` is the keyed hash that stands for the task id in the log.
+
+    `accounts` lists the trusted accounts. A log message counts only if one of them paid its fee. If the list
+    is empty, only the store's own account is trusted.
     """
 
     claim: ClaimRow
@@ -214,7 +216,10 @@ def _no_task(tx: Transaction, target: ClaimTarget, reserve: Reserve) -> NoTasks 
 def _build_claim(
     tx: Transaction, runtime: Runtime, caller: Caller, target: ClaimTarget, task: TaskRow, reserve: Reserve
 ) -> Reserved:
-    """Build a claim's database row and log message. The claim competes for the task's next fencing token."""
+    """Build a claim's database row and log message.
+
+    Both contain the fencing token that the task will have if this claim wins.
+    """
     request = reserve.request
     required: RequirementRow = tx.one("requirement_numbered", requirement=task.requirement)
     role: RoleRow = tx.one("role_named", workspace_id=target.workspace_id, role_id=required.role_id)

@@ -23,7 +23,7 @@ Scan = tuple[int, str | None, str | None]  # queue number, then kinds and effect
 
 
 class LimitCapacity(Struct):
-    """Tracks how much of each limit and resource lock is used by the claims in one transaction."""
+    """Tracks the limits and resource locks that one transaction's claims use."""
 
     tx: Transaction
     _by_queue: dict[int, StartableTasks] = field(default_factory=dict)
@@ -61,7 +61,7 @@ class LimitCapacity(Struct):
             startable.write()
 
     def seconds_until_available(self, queue: QueueRow) -> int:
-        """Return how many seconds a worker should wait before it retries a claim that a limit blocked."""
+        """Return how many seconds a worker should wait after one of the queue's limits blocked its claim."""
         startable = self._by_queue.get(queue.queue)
         if startable is None:
             return RETRY_AFTER_SECONDS_MAX
@@ -117,7 +117,10 @@ class CandidateTasks(Struct):
         return bool(found.value)
 
     def _demand(self, caller: Caller, request: Claim, limit: int) -> int:
-        """Return the total number of tasks requested by all claims with this claim's API key and filters."""
+        """Return how many tasks this claim and similar claims ask for in total.
+
+        Claims are similar if they have the same API key and filters.
+        """
         if len(self.requests) == 1:
             return limit
         if not self._demands:
@@ -139,7 +142,7 @@ class CandidateTasks(Struct):
         return found
 
     def _read(self, scan: Scan, count: int) -> None:
-        """Read enough ready tasks to find `count` that no claim has taken yet, if that many exist."""
+        """Read ready tasks from the database: `count` of them, plus one for each task already taken."""
         queue, kinds, effects = scan
         limit = count + len(self.taken)
         if kinds is None and effects is None:

@@ -40,7 +40,7 @@ Sources = tuple[list[QueueRow], Filters]  # the queues that a claim draws from, 
 
 
 class ScheduleHooks(Struct, frozen=True):
-    """The two callbacks through which a claim checks a queue's schedules.
+    """Callbacks that let a claim check whether a queue's schedules are due.
 
     Each callback takes the queue's number.
     """
@@ -75,13 +75,15 @@ class Assignments(Struct):
         self.all += assigned
 
     def with_key(self, caller: Caller, queues: list[QueueRow], idempotency_key: str) -> list[Assignment]:
-        """Return the caller's earlier assignments in these queues that have the given idempotency key."""
+        """Return the assignments that this caller already got in `queues` with the same idempotency key."""
         numbers = {queue.queue for queue in queues}
         earlier = self._by_key.get((caller.key_id, idempotency_key), [])
         return [assignment for assignment in earlier if assignment.queue.queue in numbers]
 
     def first_expiry(self, queue: QueueRow) -> int | None:
-        """Return the earliest expiry time among the leases that this transaction has assigned in a queue."""
+        """Return when the first of this transaction's new leases in `queue` expires, or None if it has
+        none.
+        """
         expiries = (each.after.expires_at for each in self.all if each.queue.queue == queue.queue)
         return min(filter(None, expiries), default=None)
 
@@ -221,9 +223,10 @@ def _assign(
 def _with_handover(
     tx: Transaction, queue: QueueRow, leased: TaskRow, contents: Contents
 ) -> tuple[Contents, list[ShownRow]]:
-    """Add the task's handover (instructions, notes, questions and checkpoint) to a lease's contents.
+    """Add the task's instructions, notes, questions and checkpoint (its handover) to a lease's contents.
 
-    Also return the rows that record which versions of the instructions the worker receives.
+    Return the new contents and a list of rows to store. The rows record which versions of the instructions
+    the worker was given.
     """
     assert leased.worker is not None
     assert leased.claimed_at is not None
@@ -291,8 +294,8 @@ def _empty(
 ) -> Empty:
     """Build the response for a claim that found no task.
 
-    The response tells the caller to retry when the next work becomes due, but after at most
-    `RETRY_AFTER_SECONDS_MAX` seconds. If another transaction has locked ready tasks, the delay is one second.
+    The response tells the caller how long to wait before retrying. That is the time until more work is due,
+    up to `RETRY_AFTER_SECONDS_MAX`. It is one second if another transaction has locked ready tasks.
     """
     seconds = RETRY_AFTER_SECONDS_MAX
     for queue in queues:

@@ -150,7 +150,10 @@ def _public(status: str) -> str:
 
 
 def _next_status(status: str, reported: str | None) -> str:
-    """Return a job's status after a report. Only a final status replaces `cancel_requested`."""
+    """Return a job's status after the worker reports the status `reported`.
+
+    A job in `cancel_requested` stays there until the worker reports that the job has ended.
+    """
     if reported is None or status in (reported, ABANDONED):
         return status
     if status in JOB_ENDED:

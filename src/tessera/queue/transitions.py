@@ -61,7 +61,10 @@ class NewTask(Struct, frozen=True):
 
     @property
     def due(self) -> int | None:
-        """The time at which a delayed task becomes claimable, or None if it is waiting or not delayed."""
+        """The time at which the task's delay ends.
+
+        None if the task has no delay, or if it is still waiting for children or dependencies.
+        """
         return None if self.pending_deps or self.pending_children else self.not_before
 
     @property
@@ -145,10 +148,10 @@ def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_second
 
 
 def voided(task: TaskRow, now: int) -> TaskRow:
-    """Increment a ready task's fencing token after a round of competing lite claims ended without a lease.
+    """Increment a ready task's fencing token, because agents competed for the task and none got a lease.
 
-    A lite claim is decided by messages in an ordered log, and each message names a fencing token. With the
-    new token, late messages from the old round cannot win the next round.
+    Agents compete by writing messages to an ordered log (a lite claim). Each message names a fencing token. A
+    late message still names the old token, so it cannot win the next round.
     """
     return replace(task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1)
 
@@ -176,7 +179,7 @@ def released(task: TaskRow, now: int, delay_seconds: float) -> TaskRow:
 
 
 def parked(task: TaskRow, now: int, reason: str, key_id: str | None, resume_within: float | None) -> TaskRow:
-    """End a lease and make the task wait for input, for at most `resume_within` seconds if that is set."""
+    """End a lease and make the task wait for input. `resume_within` is an optional timeout in seconds."""
     due = None if resume_within is None else now + int(resume_within * SECOND_US)
     return replace(
         _with_state(task, now, WAITING),
@@ -199,9 +202,9 @@ def split(task: TaskRow, now: int, children: int) -> TaskRow:
 
 
 def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskRow:
-    """Subtract finished children and dependencies from the numbers that a task is waiting for.
+    """Reduce a task's counts of unfinished children and dependencies by the given amounts.
 
-    When both numbers reach zero, the task becomes ready, unless it is parked.
+    When both counts reach zero, the task becomes ready, unless it is parked (waiting for input).
     """
     children, dependencies = task.pending_children - children, task.pending_deps - dependencies
     updated = replace(task, pending_children=children, pending_deps=dependencies)
@@ -211,10 +214,9 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskR
 
 
 def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
-    """Add to the numbers of children and dependencies that a task is waiting for.
+    """Increase a task's counts of unfinished children and dependencies by the given amounts.
 
-    This is needed when a child or dependency is requeued, because the task must then wait for the
-    replacement.
+    When a child or dependency is requeued, the task must wait for the replacement.
     """
     more = replace(
         task,

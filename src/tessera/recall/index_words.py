@@ -82,11 +82,11 @@ def phrases(query: str) -> list[Phrase]:
 
 
 def loosened(terms: list[Phrase]) -> list[Phrase]:
-    """Break search terms into smaller terms, for a search in which any one term may match.
+    """Break search terms into smaller terms, for a looser search that needs only one term to match.
 
-    In a language written without spaces, one term can be a whole sentence, so the term is replaced by its
-    overlapping character pairs (bigrams). A compound term, such as a path, is kept and its individual words
-    are added.
+    A compound term, such as a path, is kept, and each of its words is added. In a language without spaces,
+    such as Chinese, one term can be a whole sentence. Such a term is replaced by its overlapping character
+    pairs (bigrams).
     """
     found: dict[str, Phrase] = {}
     for phrase in terms:

@@ -17,7 +17,7 @@ KEPT_EVENT: Final = EVENT_NUMBER["store_restored"]  # `verify` needs it to expla
 
 
 def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Scan one page of the event log, and remove the expired events that belong to the queue of `sweep`.
+    """Scan one page of the event log, and remove the expired events of one queue. `sweep` names the queue.
 
     The log's latest event is always kept, because the next sequence number is derived from that event.
     """
@@ -38,7 +38,7 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove expired items from the next feed that has any. A feed's latest item is always kept."""
+    """Find the next feed with expired items and remove them. A feed's latest item is always kept."""
     periods = sweeps.periods(tx)
     place = int(sweep.place or 0)
     page: list[OldFeed] = tx.all("feeds_by_age", after=place, limit=REMOVED_ROWS_PAGE)
@@ -88,8 +88,8 @@ def remove_records(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     """Scan one page of a bucket, and remove old object versions that have expired.
 
-    A removed version's blob is removed too, unless another version uses the blob or the blob was also stored
-    on its own.
+    Each version's content (its blob) is removed too. The blob stays if another version uses it, or if it was
+    also uploaded directly as a blob.
     """
     page: list[VersionRange] = tx.all(
         "replaced_objects",
@@ -120,7 +120,7 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
     """Select the records or objects in `page` that have old versions to remove.
 
-    Stops when the selection reaches the number of versions that one transaction may remove.
+    One transaction may remove only a limited number of versions, so the selection stops at that limit.
     """
     selected, number = [], 0
     for entry in page:

@@ -37,7 +37,7 @@ class AuthenticationFailed(Exception):
 
 
 class Calls:
-    """A runner for tool calls that tracks claims in progress so that clients can cancel them."""
+    """Runs MCP tool calls. It tracks the claims in progress, so that clients can cancel them."""
 
     def __init__(
         self,

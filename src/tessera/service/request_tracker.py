@@ -1,4 +1,7 @@
-"""Steps shared by the fast path and the ASGI path: request ids, common headers, errors and logging."""
+"""Steps that every request goes through: request ids, common headers, errors and logging.
+
+They are used both for ASGI requests and on the fast path, which bypasses ASGI.
+"""
 
 from __future__ import annotations
 
@@ -71,10 +74,10 @@ class RequestTracker:
 
     @property
     def has_only_standard_headers(self) -> bool:
-        """Return True if responses currently need no extra headers besides the request id and the date.
+        """Return True if the request id and the date are the only headers to add to a response.
 
-        This is the case when CORS is off and the service is not stopping. It applies only to requests whose
-        body was read in full.
+        This is the case when CORS is off and the service is not stopping. Do not rely on the answer if part
+        of the request's body is unread.
         """
         return not (self.stopping or self._cors.is_on)
 

@@ -1,18 +1,23 @@
 """Loads named SQL statements from each feature's .sql files.
 
-A feature keeps its statements in `statements.sql` and their row types in `rows.py`. Each block consists of
-`-- name: x`, then `-- row: XRow` if it returns rows, an optional `-- remembered until: y, z`, a comment and
-the statement. With `remembered until`, the statement's result is cached until `y` or `z` runs. Parameters are
-written `:name` and bound by position at run time.
+A feature keeps its statements in `statements.sql` and their row types in `rows.py`. Each statement is
+preceded by a comment and, above that, by these headers:
+
+- `-- name: x` names the statement.
+- `-- row: XRow` gives the row type, if the statement returns rows.
+- `-- remembered until: y, z` is optional. It caches the result until statement `y` or `z` runs.
+
+Parameters are written `:name` and bound by position at run time.
 
 Statements are written for SQLite and shared with other dialects where possible. `statements_postgres.sql` and
-`statements_d1.sql` override them by name. `locks_postgres.sql` holds locking statements. Each has the same
-name as a query, and locks that query's rows before an operation reads them.
+`statements_d1.sql` override them by name. A statement in `locks_postgres.sql` locks rows before an operation
+reads them. It has the same name as the query that reads those rows.
 
-An override marked `-- rows: as arrays` writes many rows in one statement. The override has the same
-parameters as the original, but each parameter is an array of column values. SQLite writes row by row. When
-SQLite and D1 share such a statement, the leading `given_rows j cross join` is therefore removed from the
-table list for SQLite.
+An override marked `-- rows: as arrays` writes many rows at once. It has the same parameters as the original,
+but each parameter is an array of column values.
+
+D1 reads the rows of a multi-row write from `given_rows`. SQLite writes one row at a time, so when it shares a
+statement with D1, the text `given_rows j cross join` is removed.
 
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """

@@ -68,8 +68,8 @@ def trouble(path: str, index: int) -> str | None:
 def unwritable_reason(path: str) -> str | None:
     """Return the reason why this user cannot write a store's files, or None.
 
-    Opening and closing the database file would drop this process's locks on that file. The check therefore
-    opens the database file only if there is no write-ahead log, because then no connection is open.
+    Closing any descriptor of the database file drops all of this process's locks on it. So the check opens
+    that file only when no connection is using it, which is the case if there is no write-ahead log.
     """
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):

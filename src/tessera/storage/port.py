@@ -48,10 +48,13 @@ class Transaction(Protocol):
         """Run a write statement with the attributes of `row` as its parameters."""
 
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
-        """Run a write statement for each of `rows`. If any run changes no row, the operation is retried."""
+        """Run a write statement once for each of `rows`.
+
+        Each execution must change a database row. Otherwise the engine retries the operation.
+        """
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
-        """Run a write statement for each of `rows`. A run does not have to change a row."""
+        """Like `save_all`, but do not retry the operation if an execution changes nothing."""
 
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         """Update the queue's task counts: move `tasks` tasks from `old_state` to `new_state`.
@@ -76,7 +79,10 @@ class Transaction(Protocol):
         """Record that the queue has timed work, such as a lease expiry, that becomes due at time `at`."""
 
     def quiet(self, queue: int) -> bool:
-        """Return True if the queue is known to have no overdue work, or after `skip_overdue(queue)`."""
+        """Return True if there is no need to check the queue for overdue work.
+
+        Either the queue is known to have none, or `skip_overdue(queue)` was called.
+        """
 
     def skip_overdue(self, queue: int) -> None:
         """Let this operation proceed without processing the queue's overdue work, such as expired leases.
@@ -119,7 +125,7 @@ class Engine(Protocol):
 
         Optional attributes of `verb` affect scheduling:
 
-        - `provisional`: the result may be returned before it is on disk. A later operation's sync covers it.
+        - `provisional`: the result may be returned before it is on disk. A later operation syncs it.
         - `low_priority`: the operation runs after other queued operations.
         - `urgent`: the operation may run ahead of other queued operations.
         """
@@ -168,12 +174,14 @@ class AsyncEngine(Protocol):
 
 
 class Overdue(Exception):
-    """Raised by an operation, before its first write, to make the engine process overdue work first.
+    """Tells the engine to process overdue work and then retry the current operation.
 
-    The engine runs the given steps in order, separately from the operation, and then retries the operation. A
-    claim uses this to expire leases before it picks a task. Because the steps are separate, an expiry is
-    stored even if the caller's request is then rejected. A step may find nothing left to do, and steps may be
-    dropped after a rollback.
+    For example, a claim raises this to expire old leases before it picks a task. An operation may raise it
+    only before its first write.
+
+    The arguments are the steps to run, in order. They run separately from the operation, so an expiry is
+    stored even if the request is then rejected. A step may find nothing left to do. After a rollback, the
+    engine may drop steps.
     """
 
     def __init__(self, settle: OverdueStep, *more: OverdueStep) -> None:

@@ -1,4 +1,4 @@
-"""Hints that let the Cloudflare D1 backend fetch the data for the `reap` operation in advance."""
+"""Tells the Cloudflare D1 backend which rows `reap` will read, so that it can fetch them in advance."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The adapter through which a coordination engine sends wakes."""
+"""A client that lets an external system that coordinates agents send them wakes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Arbitration between the user's keystrokes and wakes in a `tessera wake run` terminal.
+"""Decides when a wake may be typed into a `tessera wake run` terminal, where the user also types.
 
 This module performs no I/O. It takes bytes and timestamps, and returns the bytes to write and the outcomes.
 """
@@ -53,11 +53,13 @@ class Ended:
 
 
 class Keyboard:
-    """Controls the input of one terminal, so that the user's keystrokes never mix with a wake being typed.
+    """Controls one terminal's input, so that a wake and the user's keystrokes never get mixed.
 
-    Three callbacks describe the terminal. `front` returns why the foreground processes make typing unsafe, or
-    None. `discipline` returns the terminal's mode. `behind` returns True if the application has output that
-    `display` has not processed yet.
+    Three callbacks describe the terminal:
+
+    - `front` checks the foreground processes. It returns a reason not to type, or None if typing is safe.
+    - `discipline` returns the terminal's mode.
+    - `behind` returns True if `display` has not yet processed all of the application's output.
     """
 
     def __init__(
@@ -116,10 +118,11 @@ class Keyboard:
         return screen_analysis.why_not(screen, self._style)
 
     def begin(self, message_id: str, lease_id: str, text: str, within_ms: int, now_us: int) -> Ended | None:
-        """Start typing a wake and return None, or return the outcome if the wake should not be typed.
+        """Start typing a wake. Return None if typing has started, or the outcome if nothing will be typed.
 
-        The service repeats a request if it missed the result, so text that was already submitted is not typed
-        again. A deliberate redelivery is labelled as a repeat, so its text differs and it is typed.
+        If the wake was already submitted with the same text, it is not typed again. This happens when the
+        service misses a result and repeats its request. A deliberate redelivery adds a label to the text, so
+        it does get typed.
         """
         if self._written.get(message_id) == text:
             return Ended(lease_id, states.WRITTEN)

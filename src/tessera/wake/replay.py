@@ -75,10 +75,10 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
 
 
 def _dry_run(client: Client, fields: dict[str, Any]) -> dict[str, Any]:
-    """Ask the service what a send would do, without storing the wake.
+    """Ask the service what would happen if the wake were sent. Nothing is stored.
 
-    The request requires the dry-run capability, so an older service rejects it instead of really sending the
-    wake.
+    An older service would ignore `dry_run` and really send the wake. The request therefore lists dry runs as
+    a required capability, which makes such a service reject it.
     """
     try:
         return client.call("send", **fields, dry_run=True, require=[DRY_RUN])

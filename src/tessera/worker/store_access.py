@@ -40,9 +40,9 @@ class ThreadedTransport:
 
 
 def async_view(store: Tessera) -> tuple[AsyncTessera, bool]:
-    """Return an async view of the store, and a flag that is True if claims through the view can long-poll.
+    """Return an async wrapper for the store, and whether its claims can wait for a task (long-poll).
 
-    The caller must close the view. Closing the view leaves the original store open.
+    The caller must close the wrapper. That leaves the original store open.
     """
     door = store.door
     if isinstance(door, HttpTransport):

@@ -27,7 +27,8 @@ _RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
 class Mark(click.ParamType[tuple[str, int]]):
     """The value of `--continue`, which says where to resume an interrupted `enqueue-batch`.
 
-    The value has the prefix of the generated task ids and the number of tasks already stored.
+    The format is `PREFIX:COUNT`. Generated task ids start with `PREFIX`, and `COUNT` tasks are already
+    stored.
     """
 
     name = "mark"
@@ -94,9 +95,8 @@ class Sender:
 def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) -> Generator[list[str]]:
     """Store tasks in batches, and yield the task ids of each batch. The first `stored` tasks are skipped.
 
-    If interrupted, print how to resume. A task without an id gets an id made of the prefix `run` and the
-    task's position in the file. A batch that is sent again after an interruption or a lost response therefore
-    has the same ids, and creates no duplicates.
+    If interrupted, print how to resume. Missing task ids are generated from `run` and the task's position in
+    the file. They are the same each time, so resending a batch creates no duplicates.
     """
     place = ""
     try:

@@ -47,7 +47,7 @@ def count(answer: models.TaskCount) -> Renderable:
 
 @view
 def failures(answer: models.FailureGroups) -> Renderable:
-    """Render a row for each group of failed tasks with a similar error."""
+    """Render a table of failures. Tasks with similar errors share one row."""
     rows = (
         (
             group.count,

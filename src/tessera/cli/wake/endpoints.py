@@ -80,10 +80,10 @@ def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def _warn_of_unknown(repos: list[str]) -> None:
-    """Warn about repositories that are not registered in gita, the tool that Tessera uses to name them.
+    """Warn about each repository that gita does not know.
 
-    The wake service refuses to register an endpoint for such a repository, and `wake run` keeps retrying the
-    registration.
+    Tessera takes repository names from gita, a repository manager. The wake service rejects endpoints for
+    other repositories, and `wake run` would keep retrying.
     """
     from tessera.wake.gita_registry import user_registry
 

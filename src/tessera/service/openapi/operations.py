@@ -34,8 +34,8 @@ class Operations:
     def of(self, rows: list[Row]) -> dict[str, Any]:
         """Return the OpenAPI operation object for one path and method.
 
-        `rows` are the Tessera operations served there. If there are several, a flag in the query string
-        selects which operation runs.
+        `rows` are the Tessera operations that share this path and method. If there are several, a flag in the
+        query string selects which one runs.
         """
         row = rows[0]
         operation: dict[str, Any] = {

@@ -22,7 +22,7 @@ from tessera.storage.remote_clock import Clock
 
 @dataclass
 class Spent:
-    """Counters of a process's round trips and billable rows."""
+    """Counts this process's round trips to D1, and the rows that Cloudflare bills for."""
 
     round_trips: int = 0
     rows_read: int = 0

@@ -106,8 +106,8 @@ class Writer:
     def _commit_next(self, job: Job) -> None:
         """Commit a job's next transaction, retrying after conflicts and outages.
 
-        The transaction holds either the job's own writes or overdue work, such as expiring leases, that must
-        come first.
+        Usually the transaction contains the job's own writes. If overdue work must come first, such as
+        expiring leases, it contains that work instead.
         """
         backoff, conflicts, again = self._database.backoff(), Conflicts(), list[Read]()
         while True:
@@ -277,7 +277,7 @@ class Writer:
             yield bind_named("sweep_marks")
 
     def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
-        """Yield the reads that must still return the same rows at commit."""
+        """Yield the reads to check again at commit time. If any result has changed, the commit must fail."""
         for entry in decided:
             for read in entry.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:
@@ -308,9 +308,10 @@ class Writer:
             yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
     def _was_committed(self) -> bool:
-        """Return True if the last batch was committed. Otherwise, prevent it from committing later.
+        """Return whether the last batch was committed.
 
-        Raises `Unavailable` if the database does not respond in time.
+        If it was not, this call also ensures that it never will be. Raises `Unavailable` if the database does
+        not respond in time.
         """
         mark = dict(writer=self._name, number=self._number)
         try:

@@ -1,6 +1,6 @@
-"""A PostgreSQL database as the source or target of a store move.
+"""A PostgreSQL database as the source or target when a store is moved.
 
-The target carries a marker until the copy is complete, and nodes do not open a database with that marker.
+The target is marked as incomplete until the copy ends. Tessera refuses to open a database with that mark.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def _in_use() -> Unavailable:
 
 
 class _Endpoint(BaseEndpoint):
-    """A connection to a database that no node is using."""
+    """A connection to the source or target database. No other Tessera process may be using the database."""
 
     _META_TEXT = "words"
 
@@ -219,8 +219,8 @@ class PostgresTarget(_Endpoint):
     def finish(self) -> None:
         """Advance the id sequences and mark the copy as complete, in one transaction.
 
-        Each sequence moves past the highest copied id. The sequence of `results` also moves past the store's
-        `epoch` value.
+        Each sequence continues after the highest copied id. New ids in `results` must also be greater than
+        the `epoch` value in the `meta` table.
         """
         with translate_errors():
             with self.connection.transaction():

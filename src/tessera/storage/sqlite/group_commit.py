@@ -50,8 +50,10 @@ class GroupCommit:
     def join(self, waiter: Waiter, seconds: float = -1) -> bool:
         """Wait in the queue. Return True if this thread has become the leader, which runs the waiting jobs.
 
-        The leader may call `take` and must call `leave`. Returns False if another thread ran this thread's
-        job. An entry without a job also returns False if it times out after `seconds` (-1 for no limit).
+        The leader may call `take` and must call `leave`.
+
+        Return False if another thread has run this thread's job. A waiter that has no job wants exclusive
+        access. It gets False if `seconds` pass first (-1 means no timeout).
         """
         with self._mutex:
             if self._leader is None:
@@ -69,10 +71,10 @@ class GroupCommit:
         return self._leader is waiter
 
     def take(self, leader: Waiter, seconds: float) -> list[Waiter]:
-        """Dequeue and return the entries whose jobs the leader will run. The leader must wake them later.
+        """Take a batch of waiting entries off the queue. The leader must run their jobs and then wake them.
 
-        First wait until as many threads are queued as in the last batch, or until `seconds` pass without a
-        new arrival. Then take entries in order, stopping before the first one that requests exclusive access.
+        If the queue is shorter than the last batch, wait for it to reach that size. Stop waiting if no thread
+        arrives for `seconds`. The batch ends before the first entry that wants exclusive access.
         """
         if len(self._waiting) < self._last_followers:
             self._wait(seconds)

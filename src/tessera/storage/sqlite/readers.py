@@ -45,7 +45,10 @@ class SqliteSnapshot(ReadOnly):
 
 
 class _SnapshotLost(Exception):
-    """A checkpoint overwrote a query's snapshot, because other code in this process dropped a file lock."""
+    """A checkpoint overwrote data that a query was reading.
+
+    A file lock normally prevents this, but other code in this process dropped the lock.
+    """
 
 
 class Reader:
@@ -61,10 +64,10 @@ class Reader:
         self.durable_version: int | None = None
 
     def read(self, query: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
-        """Run a query in its own transaction, and return once all data that it may have seen is on disk.
+        """Run a query in its own transaction. Before returning, make sure that the data it read is on disk.
 
-        The query's timestamp is never earlier than the time at which that data was written. If a checkpoint
-        overwrites the snapshot, the query is retried with checkpoints blocked.
+        The query never sees data that is newer than its own timestamp. If a checkpoint overwrites the query's
+        snapshot, block checkpoints and run the query again.
         """
         try:
             result, version = self._run_query(query, runtime, args)
@@ -102,9 +105,9 @@ class Reader:
     def _begin(self) -> tuple[bytes, int]:
         """Begin a read transaction. Return the -shm file's header and the last stored timestamp.
 
-        The header gives the WAL position of the snapshot. If a commit happens between reading the header and
-        starting the snapshot, this retries. If the retries run out, the position may be too early. That is
-        safe: at worst, the query is repeated unnecessarily.
+        The header shows where the snapshot ends in the write-ahead log. A commit just after the header is
+        read makes the header stale, so this method then starts over. After too many tries it returns the
+        stale header. That is safe: at worst, the query is repeated unnecessarily.
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()

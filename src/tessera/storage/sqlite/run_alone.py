@@ -1,4 +1,4 @@
-"""The fallback of both SQLite engines for an operation that cannot share a transaction."""
+"""Runs an operation in its own transaction when it cannot share one. Both SQLite engines use this."""
 
 from __future__ import annotations
 

@@ -51,7 +51,10 @@ def _ports(process: psutil.Process) -> tuple[int, ...]:
 
 
 def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Process]:
-    """Return the processes in `among` that have a file in `folder` open, keyed by filename."""
+    """Map the name of each open file in `folder` to the process that has it open.
+
+    Only the processes in `among` are checked.
+    """
     found = {}
     for process in among:
         with suppress(psutil.Error):
