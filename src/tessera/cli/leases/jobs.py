@@ -64,9 +64,9 @@ def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
 
     Values that you omit stay the same.
 
-    When a task's lease ends, Tessera asks its running jobs to stop by setting their status to
-    `cancel_requested`. If you see that status, stop the job. If such a job gets no update for an hour, it
-    becomes `incomplete`. You can still record its cost after that.
+    If the output shows the status `cancel_requested`, stop the job. Tessera sets that status when, for
+    example, the task is cancelled or its lease expires. If such a job gets no update for an hour, it becomes
+    `incomplete`. You can still record its cost after that.
 
     If you mark a job as cancelled while its task is still leased, the attempt fails, as with `tessera submit
     --failed`.
