@@ -91,7 +91,8 @@ def test_invalid_cell_is_rejected_with_its_location(cli, rows, why) -> None:
     [
         (
             "kind,brief\nk,1\n",
-            "none of the first 50 rows has the columns queue and kind (or specify --queue and --kind)",
+            "none of the first 50 rows has the columns queue and kind. "
+            "Add a header row, or pass --queue and --kind",
         ),
         ("queue,kind,due,due\n", "column C (due) and column D (due) have the same name"),
         ("queue,kind,task id,Task_ID\n", "column C (task id) and column D (Task_ID) have the same name"),

@@ -166,7 +166,7 @@ def test_mismatched_mirror_message_fails_the_append(network: Network, log: Heder
         return ours(topic_id, b"another", *more)
 
     network.put = theirs
-    with pytest.raises(Unavailable, match="a different message") as raised:
+    with pytest.raises(Unavailable, match="disagree about this message") as raised:
         done(log.append(topic, message()))
     network.put = ours
 
@@ -179,7 +179,7 @@ def test_repeating_mirror_page_is_an_error(network: Network, log: HederaLog) -> 
     for n in range(3):
         network.put(topic, b"%d" % n)
     network.stuck = True
-    with pytest.raises(Unavailable, match="does not advance"):
+    with pytest.raises(Unavailable, match="the same page of messages again"):
         done(log.read(topic, 5))
 
 

@@ -144,7 +144,7 @@ def reject_workspace_queue(workspace_id: str | None) -> None:
 def require_owner(caller: Caller) -> None:
     """Raise `ScopeDenied` unless the caller is the store's owner, who opens the store without an API key."""
     if caller.key_id is not None:
-        raise ScopeDenied("only the store's owner may do this: open the store directly, without an API key")
+        raise ScopeDenied("this needs direct access: open the store's file or database without an API key")
 
 
 def require_unexpired(expires_at: int, revoked_at: int | None, now: int) -> None:

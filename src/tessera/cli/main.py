@@ -77,7 +77,7 @@ COMMANDS: Final[Headings] = {
         "blobs": ("data.blobs", "Store and fetch files by their hash."),
         "buckets": ("data.objects", "Create and list buckets for objects."),
         "objects": ("data.objects", "Store versioned files in buckets."),
-        "nouns": ("data.nouns", "Search the text of stored documents and files."),
+        "nouns": ("data.nouns", 'Search stored documents and files, called "nouns".'),
         "reflex": ("data.reflex", "Save and look up reusable procedures for agents."),
     },
     "Server and access": {
@@ -85,7 +85,7 @@ COMMANDS: Final[Headings] = {
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Let an agent claim and submit tasks over MCP."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "approvals": ("access.keys", "Approve an API key for tasks that act outside your systems."),
+        "approvals": ("access.keys", "Approve an API key for tasks that publish or deploy."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
@@ -102,7 +102,7 @@ COMMANDS: Final[Headings] = {
     "Agent coordination": {
         "message": ("message.commands", "Send, read and verify messages between agents."),
         "wake": ("wake", "Send prompts to running agents and track their delivery."),
-        "lite": ("lite", "Isolate tenants and prove which agent claimed a task."),
+        "lite": ("lite", "Manage multi-tenant queues whose claims can be audited."),
     },
 }
 # The commands that `tessera --help` lists, as they are typically called.

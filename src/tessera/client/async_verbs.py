@@ -2331,16 +2331,15 @@ class AsyncVerbs:
             task_ids: The tasks' ids.
             change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
                 calls.
-            downstream: Also requeue the parent and dependent tasks that died for lack of these tasks'
-                results.
-            from_scratch: Restart the tasks in `task_ids` without their children, resume inputs and
-                checkpoints.
+            downstream: Also requeue parents and dependents that died because these tasks gave no result.
+            from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
+                checkpoints, their children, or the inputs that they were resumed with.
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
             A summary with the `change_id`. `requeued` maps each old task id to its successor's id.
-            `passed_over` gives the reason for each skipped task. `warnings` reports tasks that still lack a
-            result that they need.
+            `passed_over` gives the reason for each skipped task. `warnings` reports tasks that are still
+            missing another task's result.
         """
         from tessera.triage.bulk_requeue import BulkRequeue
 
@@ -2499,8 +2498,8 @@ class AsyncVerbs:
     async def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        New tasks that the change created by requeuing are cancelled, unless they have been claimed. Tasks
-        that the change cancelled are requeued. Dismissals and edits are reverted. The undo uses several
+        If the change requeued tasks, the new tasks are cancelled, unless they have been claimed. If it
+        cancelled tasks, they are requeued. Dismissals and edits are reverted. The undo uses several
         transactions.
 
         Args:
@@ -2602,8 +2601,8 @@ class AsyncVerbs:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            Each retention period, with the number of items that it has removed. Also the signed root hash of
-            the Merkle tree that holds the receipts of removed tasks.
+            The retention periods, and how many items were removed under each. The receipts of removed tasks
+            are kept in a Merkle tree, and the response includes that tree's signed root hash.
         """
         return await self._call("retention")
 
@@ -2683,8 +2682,8 @@ class AsyncVerbs:
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 2 includes all data. Format 1 omits whatever a
-                program that reads only format 1 would reject.
+            format: The version of the export format. Format 2 includes all data. Format 1 leaves out some
+                data, so that older programs can read the export.
 
         Returns:
             The `entries` as JSON values, and the `next` cursor, which is None on the last page.

@@ -18,5 +18,5 @@ def decode_slice(data: bytes, length: int, first: int) -> str:
         return text or codecs.getincrementaldecoder("utf-8")().decode(data)[:1]
     except UnicodeDecodeError as error:
         if first and error.start == 0 and data[0] & 0xC0 == 0x80:  # a UTF-8 continuation byte
-            raise InvalidRequest("first: the offset is in the middle of a UTF-8 character") from error
+            raise InvalidRequest("the offset `first` is in the middle of a UTF-8 character") from error
         raise InvalidRequest("the content is not UTF-8 text: use get_object to read its bytes") from error

@@ -129,7 +129,7 @@ def encode(claim: LiteClaim) -> bytes:
     fields = {"type": TYPE, "version": VERSION, **msgspec.structs.asdict(claim)}
     message = msgspec.json.encode(fields)
     if decode(message) is None:
-        raise InvalidRequest("a claim message may contain only commitments, numbers, a time and a claim id")
+        raise InvalidRequest("a claim message may contain only keyed hashes, numbers, a time and a claim id")
     return message
 
 

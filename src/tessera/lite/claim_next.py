@@ -71,7 +71,10 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
     claim = reserved.claim
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
         yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
-        raise Unavailable("the role's accounts do not include this store's payer account", definite=True)
+        raise Unavailable(
+            "the account that pays for this store's claims is not in the role's list of accounts",
+            definite=True,
+        )
     try:
         entered = yield from log.enter(claim.topic_id, claim.message.encode(), claim.after_sequence)
     except TesseraError as error:

@@ -132,7 +132,7 @@ class HederaLog:
                         return row
                     log.error("topic %s: node and mirror disagree on row %d", topic_id, row.sequence_number)
                 elif placed is not None and row.sequence_number == placed.sequence_number:
-                    raise Unavailable("the mirror has a different message at the position in the receipt")
+                    raise Unavailable("the mirror node and the network's receipt disagree about this message")
         return None
 
     def _attempts(self) -> Iterator[None]:

@@ -43,7 +43,7 @@ def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[Topic
         if not page:
             break
         if page[-1].sequence_number <= after:
-            raise Unavailable("the mirror node returned a page that does not advance", definite=True)
+            raise Unavailable("the mirror node returned the same page of messages again", definite=True)
         consecutive = [row for number, row in enumerate(page, after + 1) if row.sequence_number == number]
         rows += consecutive
         after += len(consecutive)

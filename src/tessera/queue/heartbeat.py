@@ -33,7 +33,7 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartb
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token + is_replay)
     renews = request.renew and not is_replay
     if renews and task.requirement is not None:
-        raise Forbidden("a workspace lease cannot be renewed: its duration is fixed by the claim")
+        raise Forbidden("a lease in a workspace cannot be renewed: request a longer one when claiming")
     after = transitions.renewed(task, queue, tx.now) if renews else transitions.extended(task, queue, tx.now)
     contents = leases.heartbeat_contents(tx, task)
     progress = None

@@ -62,7 +62,7 @@ class Feeds:
             if feed.head >= entry.cursor:
                 return False
             if not feed.last:
-                raise LeftOut("none of its items were imported")
+                raise LeftOut("none of the feed's items were imported")
             self._advance(entry, entry.cursor)
             return True
         payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)

@@ -92,7 +92,7 @@ class TaskParts:
             return False
         task = self._tasks.get(entry.task_id)
         if task is None:
-            raise LeftOut("its task is not in this store")
+            raise LeftOut("this entry belongs to a task that is not in the store")
         queue = self._plan.queue(self._plan.tx.one("queue_numbered", queue=task.queue).name)
         grants.require_task_access(self._plan.caller, queue.name, task.kind)
         match entry:
@@ -119,7 +119,7 @@ class TaskParts:
         removed_on = day(entry.removed_on, "removed_on")
         times = [instant(item.at, "receipts.at") for item in entry.receipts]
         if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
-            raise LeftOut("its last receipt does not have a final state")
+            raise LeftOut("the removed task's last receipt does not show a finished task")
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
             created_at = instant(entry.tombstone.created_at, "tombstone.created_at")
@@ -157,7 +157,9 @@ class TaskParts:
             state, at = leaves[-1].state, leaves[-1].at
         elif (task := self._tasks.stored.get(task_id) or self._tasks.new.get(task_id)) is not None:
             if task.state not in ENDED:
-                raise LeftOut("it has ended in the export, but a task with this id is unfinished here")
+                raise LeftOut(
+                    "the exported task has finished, but the store has an unfinished task with this id"
+                )
             found = {self._tokens.get((task_id, item.fencing_token), "") for item in entry.receipts} - {""}
             state, at = task.state, task.updated_at
         else:
@@ -274,7 +276,7 @@ class TaskParts:
             raise LeftOut(_DIVERGED)
         brief = optional_document(entry.brief, "brief", BRIEF_BYTES_MAX)
         if brief is not None and briefs.digest(brief) != entry.sha256:
-            raise LeftOut("its brief does not match its hash")
+            raise LeftOut("the task's brief does not match its hash")
         self._plan.add(
             "import_edit",
             entry,

@@ -109,7 +109,7 @@ class Tasks:
                 self._may_hold_key(entry, stored)
             return False
         if bytes(entry.brief) == bytes(NULL):
-            raise LeftOut("its brief was damaged in the source store")
+            raise LeftOut("the task's brief was damaged in the exported store")
         grants.require_task_access(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
         brief = briefs.accepted(entry.brief, "brief")

@@ -108,14 +108,18 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
         raise InvalidState(f"only a failed message can be retried; this one is {row.state}", state=row.state)
     if request.expect_total_attempts not in (None, row.total_attempts):
         raise InvalidState(
-            "the message has had further attempts", state=row.state, total_attempts=row.total_attempts
+            "the message was attempted again in the meantime",
+            state=row.state,
+            total_attempts=row.total_attempts,
         )
     endpoint = None
     if has_ended:
         if is_stranded or request.endpoint_id is not None or endpoint_registry.serving(tx, row.target_repo):
             endpoint = _choose_endpoint(tx, row.target_repo, request.endpoint_id)
     elif request.endpoint_id not in (None, row.endpoint_id):
-        raise InvalidState("cannot move the message until its endpoint ends", state=row.state)
+        raise InvalidState(
+            "the message cannot be redirected while its current endpoint is running", state=row.state
+        )
     after = row if endpoint is None else transitions.rebound(row, tx.now, endpoint)
     tx.runtime.reach("wake.retry.read")
     if row.state == states.FAILED:

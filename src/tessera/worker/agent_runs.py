@@ -98,7 +98,7 @@ def _events(lines: Iterable[bytes]) -> Iterator[dict[str, Any]]:
             found = json.loads(line)
             for event in found if isinstance(found, list) else [found]:
                 if not isinstance(event, dict) or "type" not in event:
-                    raise ValueError("not an agent program event")
+                    raise ValueError("this line is not a JSON event from Claude Code or Codex")
                 yield event
 
 

@@ -139,7 +139,8 @@ def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]
         raise ValueError(
             f"neither JSON nor a table of tasks: none of the first {TITLE_ROWS_MAX} rows has the"
             f" column{'s' * (len(required) > 1)} {' and '.join(sorted(required, reverse=True))}"
-            f" (or specify {' and '.join(f'--{name}' for name in sorted(required, reverse=True))})"
+            ". Add a header row, or pass "
+            f"{' and '.join(f'--{name}' for name in sorted(required, reverse=True))}"
         )
     return found
 

@@ -165,7 +165,7 @@ function compare(claim, found, won, secret) {
   const logged = claimOf(found[number - 1]);
   if (logged === null && claim.state !== "claimed" && message.includes(`"${claim.claim_id}"`)) return; // arrived too late
   if (logged?.claim_id !== claim.claim_id) {
-    throw new Failed(`${name}: row ${number} is not its message, or is not a valid claim`);
+    throw new Failed(`${name}: row ${number} does not contain this claim's message, or the message is invalid`);
   }
   if (logged.fencing_token !== claim.fencing_token || logged.lease_seconds !== claim.lease_seconds) {
     throw new Failed(`${name}: the claim's fencing token or lease duration does not match log row ${number}`);

@@ -184,7 +184,7 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
     if logged is None and claim["state"] != "claimed" and f'"{claim["claim_id"]}"'.encode() in message:
         return  # arrived too late
     if logged is None or logged["claim_id"] != claim["claim_id"]:
-        raise Failed(f"{name}: row {number} is not its message, or is not a valid claim")
+        raise Failed(f"{name}: row {number} does not contain this claim's message, or the message is invalid")
     if logged["fencing_token"] != claim["fencing_token"] or logged["lease_seconds"] != claim["lease_seconds"]:
         raise Failed(f"{name}: the claim's fencing token or lease duration does not match log row {number}")
     best = won.get((logged["task"], logged["fencing_token"]))

@@ -49,7 +49,7 @@ class Work(Handlers):
         check_query(request.fields, "as")
         mode = request.fields.get("as")
         if mode not in (None, *_MODES):
-            raise InvalidRequest("as: must be fields, text or json")
+            raise InvalidRequest("the parameter `as` must be fields, text or json")
         return await self._form(request, mode, None)
 
     async def resume(self, request: PageRequest) -> Response:
@@ -164,5 +164,5 @@ def _park(request: PageRequest) -> int:
     """
     text = request.form_value("park")
     if not text.isascii() or not text.isdigit() or not 0 < len(text) < 16:
-        raise InvalidRequest("the form has no park number; reload the page")
+        raise InvalidRequest("the form does not say which question it answers; reload the page")
     return int(text)

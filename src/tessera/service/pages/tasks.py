@@ -156,7 +156,7 @@ class Tasks(Handlers):
         elif action == "edit":
             progress = await self._changes.edit(request, selection, _edits(request))
         else:
-            raise InvalidRequest("act: must be requeue, cancel, dismiss or edit")
+            raise InvalidRequest("the action must be requeue, cancel, dismiss or edit")
         return self._redirect_back(request, progress)
 
     async def undo(self, request: PageRequest) -> Response:

@@ -179,7 +179,7 @@ class Reads:
             )
         except Rejected as error:
             if guards.is_too_large(error):
-                raise TooLarge("the rows do not fit in one result") from error
+                raise TooLarge("the query result is too large for one D1 response") from error
             raise
         found = {
             read: prepared[read.name].decode(result)

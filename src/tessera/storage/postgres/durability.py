@@ -151,4 +151,6 @@ class Disk:
             with connection:
                 connection.execute(ENGINE["end_wait"].text, [waiting.process])
         except (TesseraError, psycopg.Error) as error:
-            raise psycopg.OperationalError("could not cancel the wait for an unconfirmed commit") from error
+            raise psycopg.OperationalError(
+                "could not stop waiting for a standby to confirm the commit"
+            ) from error

@@ -77,7 +77,9 @@ class DirectEngine:
             _wake(waiter.others)
             raise
         if job.outcome is AGAIN:
-            raise Unavailable("the thread that was to run this operation was interrupted", definite=True)
+            raise Unavailable(
+                "the operation did not run, because the writing thread was interrupted", definite=True
+            )
         if not job.provisional:
             self._writer.wal.cover(job.number)
         return Done(job.outcome)

@@ -277,7 +277,7 @@ class TmuxEndpoint:
         target = self._target
         seen = await asyncio.to_thread(capture, target.socket, target.pane)
         if seen.ids != (target.pane, target.pane_pid, target.server_pid, target.server_start):
-            raise Gone("another pane or server has taken its place")
+            raise Gone("the tmux pane was replaced by another pane or tmux server")
         return seen
 
     async def _press(self, step: Action, text: str, seen: PaneSnapshot) -> bool:
