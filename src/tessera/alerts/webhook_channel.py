@@ -24,10 +24,10 @@ RETRY_AFTER_SECONDS_MAX: Final = 86_400
 
 @dataclass(eq=False)
 class NotDelivered(Exception):
-    """A failed delivery. The message never contains the URL.
+    """An alert could not be delivered. The exception's text never contains the URL.
 
     Attributes:
-        is_unknown: The message may have been delivered after all.
+        is_unknown: The alert may have been delivered despite the error.
         was_reached: The request reached the receiver.
         is_local: The receiver is on this machine, so frequent retries are cheap.
         is_gone: The receiver wants no more messages.

@@ -61,7 +61,7 @@ COMMANDS: Final[Headings] = {
         "work": ("workers.work", "Run a command or an agent for each task."),
         "claim": ("leases.commands", "Lease the next task from one or more queues."),
         "heartbeat": ("leases.commands", "Extend a lease and report progress."),
-        "read-lease": ("leases.commands", "Read part of a claimed task's input, if it is large."),
+        "read-lease": ("leases.commands", "Read a leased task's large input piece by piece."),
         "submit": ("leases.commands", "Submit a task's result."),
         "submit-batch": ("tasks.batches", "Submit the results of many tasks."),
         "split": ("leases.commands", "Split a task into child tasks and wait for them."),
@@ -77,7 +77,7 @@ COMMANDS: Final[Headings] = {
         "blobs": ("data.blobs", "Store and fetch files by their hash."),
         "buckets": ("data.objects", "Create and list buckets for objects."),
         "objects": ("data.objects", "Store versioned files in buckets."),
-        "nouns": ("data.nouns", 'Search stored documents and files, called "nouns".'),
+        "nouns": ("data.nouns", "Run a full-text search of stored documents and files."),
         "reflex": ("data.reflex", "Save and look up reusable procedures for agents."),
     },
     "Server and access": {

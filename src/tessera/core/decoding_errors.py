@@ -48,7 +48,7 @@ def expected(
     Args:
         error: The error that msgspec raised.
         model: The model that was being decoded.
-        of_text: True if all fields arrived as strings, in which case "got a string" is omitted.
+        of_text: True if all fields arrived as strings, as in a URL. The error then omits the received type.
         elsewhere: Fields that belong in the URL path or a header. They are not listed as accepted fields.
     """
     if unknown := _UNKNOWN.fullmatch(str(error)):

@@ -245,4 +245,4 @@ def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 
 def _check_single_target(kind: str | None, resource: str | None) -> None:
     if kind is not None and resource is not None:
-        raise InvalidRequest("resource: specify kind or resource, but not both")
+        raise InvalidRequest("resource: cannot be combined with the `kind` field")

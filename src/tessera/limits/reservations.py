@@ -176,7 +176,7 @@ def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
     for queue, names in sorted(locked.items()):
         for part in in_parts(sorted(names)):
             # On PostgreSQL, the first statement waits for concurrent claims, so the other two see those
-            # claims' wait lines.
+            # claims' waiting lists.
             for statement in ("flag_lines", "flag_lines", "reopen_lines"):
                 tx.save_any(statement, [_Lines(queue, part)])
         tx.ready(queue)

@@ -5,7 +5,7 @@ Tasks that use resources are read in groups of similar tasks (see `task_groups.p
 
 A closed group's `held` column says what the group is waiting for. The value is either a resource, such as
 `db`, or a resource and a mark, such as `db*!` (see `resources.py`). The second form names a waiting list, or
-*wait line*, which keeps the groups that wait for a lock in claim order.
+*waiting list*, which keeps the groups that wait for a lock in claim order.
 
 Why: docs/decisions/limits.md
 """
@@ -413,7 +413,7 @@ class StartableTasks:
         for hold in self._lifted_holds(name, usage):
             if hold.key in first:
                 rank = self._capacity.reservations.first(hold.mark, name)
-                # Ending a reservation reopens only wait lines, so other groups must be reopened to join a
+                # Ending a reservation reopens only waiting lists, so other groups must be reopened to join a
                 # line.
                 if hold.key == name or first[hold.key] <= rank:
                     yield Reopening(self._queue.queue, hold.key, rank, lanes)

@@ -83,7 +83,7 @@ order by resource;
 -- name: held_in_lanes
 -- row: NamedRank
 -- Get the rank of the first group held under each of `keys` (a JSON array) in `lanes` (a JSON array, or null for
--- all). The rank is null if there is no such group, and only the priority prefix if the key is not a wait line.
+-- all). The rank is null if there is no such group, and only the priority prefix if the key is not a waiting list.
 select k.value as name, case when instr(k.value, '*') then (
     select g.rank from task_groups g where g.queue = :queue and g.held = k.value and g.held > '' and g.rank is not null
       and (:lanes is null or g.lane in (select value from json_each(:lanes))) order by g.rank limit 1)
@@ -93,7 +93,7 @@ select k.value as name, case when instr(k.value, '*') then (
 from json_each(:keys) k;
 
 -- name: look_again
--- Reopen the first groups that a resource holds, and the first groups of each of its wait lines.
+-- Reopen the first groups that a resource holds, and the first groups of each of its waiting lists.
 update task_groups set held = null where task_group in (
   select task_group from (
     select task_group from task_groups where queue = :queue and held = :resource and held > ''
@@ -113,20 +113,20 @@ update task_groups set held = null where task_group in (
   order by priority desc, turn, task_group limit :limit);
 
 -- name: reopen_line
--- Reopen the first groups of a wait line up to a rank, in `lanes` (a JSON array, or null for all).
+-- Reopen the first groups of a waiting list up to a rank, in `lanes` (a JSON array, or null for all).
 update task_groups set held = null where task_group in (
   select task_group from task_groups g where queue = :queue and held = :key and held > '' and rank <= :rank
     and (:lanes is null or g.lane in (select value from json_each(:lanes)))
   order by rank limit :limit);
 
 -- name: flag_lines
--- Set `more` on each of `resources` (a sorted JSON array) that has a wait line.
+-- Set `more` on each of `resources` (a sorted JSON array) that has a waiting list.
 update limit_states set more = more or exists (
   select 1 from task_groups g where g.queue = :queue and g.held > limit_states.resource || '*' and g.held < limit_states.resource || '+' and g.held > '')
 where queue = :queue and kind = '' and resource in (select value from json_each(:resources));
 
 -- name: reopen_lines
--- Reopen the first groups of each wait line of `resources` (a JSON array).
+-- Reopen the first groups of each waiting list of `resources` (a JSON array).
 update task_groups set held = null where task_group in (
   select g.task_group from json_each(:resources) n cross join (values ('*!'), ('*/'), ('*+'), ('*~')) k
     cross join task_groups g on g.task_group in (
@@ -134,7 +134,7 @@ update task_groups set held = null where task_group in (
       where queue = :queue and held = n.value || k.column1 and held > '' and rank is not null order by rank limit :limit));
 
 -- name: recheck_lines
--- Mark each of a queue's resources that has a wait line as due now.
+-- Mark each of a queue's resources that has a waiting list as due now.
 update limit_states set due = :now where queue = :queue and kind = '' and resource in (
   select substr(held, 1, length(held) - 2) from task_groups
   where queue = :queue and held > '' and rank is not null and held like '%*_');
@@ -253,7 +253,7 @@ where lane in (select lane from lanes where queue = :queue) and held is null
       and i.uses is not null order by i.created_at, i.task_id limit 1) > :after;
 
 -- name: line_up_group
--- Put an open group in a wait line, ranked by its first task.
+-- Put an open group in a waiting list, ranked by its first task.
 update task_groups as g set held = :held, rank = (
     select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
     where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null

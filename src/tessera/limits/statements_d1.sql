@@ -40,7 +40,7 @@ delete from lock_requests where (task_id, marked) in (select :task_id, :marked f
 
 -- name: line_up_group
 -- rows: as arrays
--- Put an open group in a wait line, ranked by its first task.
+-- Put an open group in a waiting list, ranked by its first task.
 update task_groups as g set held = :held, rank = (
     select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
     where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null

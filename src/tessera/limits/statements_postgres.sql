@@ -46,7 +46,7 @@ select 1 / (count(*) = cardinality(:queue::bigint[]))::int as all_of_them from c
 -- name: held_in_lanes
 -- row: NamedRank
 -- Get the rank of the first group held under each of `keys` (a JSON array) in `lanes` (a JSON array, or null for
--- all). The rank is null if there is no such group, and only the priority prefix if the key is not a wait line.
+-- all). The rank is null if there is no such group, and only the priority prefix if the key is not a waiting list.
 select k.value as name, case when strpos(k.value, '*') > 0 then (
     select g.rank from task_groups g where g.queue = :queue and g.held = k.value and g.held > '' and g.rank is not null
       and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
@@ -58,7 +58,7 @@ select k.value as name, case when strpos(k.value, '*') > 0 then (
 from json_array_elements_text(cast(:keys as json)) k (value);
 
 -- name: look_again
--- Reopen the first groups that a resource holds, and the first groups of each of its wait lines. Skips locked groups,
+-- Reopen the first groups that a resource holds, and the first groups of each of its waiting lists. Skips locked groups,
 -- which a claim is already examining.
 update task_groups set held = null where task_group = any (array(
   select task_group from task_groups where queue = :queue and held = :resource and held > ''
@@ -78,14 +78,14 @@ update task_groups set held = null where task_group = any (array(
   order by priority desc, turn, task_group limit :limit for no key update skip locked));
 
 -- name: reopen_line
--- Reopen the first groups of a wait line up to a rank, in `lanes` (a JSON array, or null for all).
+-- Reopen the first groups of a waiting list up to a rank, in `lanes` (a JSON array, or null for all).
 update task_groups set held = null where task_group = any (array(
   select task_group from task_groups g where queue = :queue and held = :key and held > '' and rank <= :rank
     and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
   order by rank limit :limit for no key update skip locked));
 
 -- name: flag_lines
--- Set `more` on each of `resources` (a sorted JSON array) that has a wait line. Locks the rows. If it has to wait for
+-- Set `more` on each of `resources` (a sorted JSON array) that has a waiting list. Locks the rows. If it has to wait for
 -- a row, it only locks that row.
 update limit_states set more = coalesce((
   select 1 from task_groups g where g.queue = :queue and g.held > limit_states.resource || '*' and g.held < limit_states.resource || '+' and g.held > ''
@@ -95,7 +95,7 @@ where ctid = any (array(
     select ctid from limit_states where queue = :queue and resource = j.value and kind = '' for no key update) s on true));
 
 -- name: reopen_lines
--- Reopen the first groups of each wait line of `resources` (a JSON array).
+-- Reopen the first groups of each waiting list of `resources` (a JSON array).
 update task_groups set held = null where task_group = any (array(
   select g.task_group from json_array_elements_text(cast(:resources as json)) n (value)
     join (values ('*!'), ('*/'), ('*+'), ('*~')) k (mark) on true
@@ -105,7 +105,7 @@ update task_groups set held = null where task_group = any (array(
       order by rank limit :limit for no key update skip locked) g on true));
 
 -- name: recheck_lines
--- Mark each of a queue's resources that has a wait line as due now.
+-- Mark each of a queue's resources that has a waiting list as due now.
 update limit_states set due = :now where queue = :queue and kind = '' and resource = any (array(
   select distinct left(held, -2) from task_groups
   where queue = :queue and held > '' and rank is not null and held like '%*_'));
@@ -209,7 +209,7 @@ where task_group = any (array(
 
 -- name: line_up_group
 -- rows: as arrays
--- Put an open group in a wait line, ranked by its first task. `num_nulls` is used because `held is null` would scan
+-- Put an open group in a waiting list, ranked by its first task. `num_nulls` is used because `held is null` would scan
 -- the index of open groups.
 with changed as (
   update task_groups g set held = v.held, rank = (

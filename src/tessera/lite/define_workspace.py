@@ -149,7 +149,7 @@ def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     known = {role.role_id for role in tx.all("roles_of", workspace_id=request.workspace_id)}
     for position, role_id in enumerate([] if request.role_ids is UNSET else request.role_ids, 1):
         if role_id not in known:
-            raise NotFound(f"role_ids: role number {position} in the list does not exist: define it first")
+            raise NotFound(f"role_ids: the role at position {position} does not exist: define it first")
     row: AgentRow | None = tx.one("agent_named", workspace_id=request.workspace_id, agent_id=request.agent_id)
     before = Agent(request.workspace_id, request.agent_id, [], [], active=True)
     if row is not None:

@@ -71,7 +71,7 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that every winning claim in the current page is among the `known` claim ids.
+        """Check that each claim that won a task in the current page of the log is in `known`.
 
         Return the first problem, or None.
         """

@@ -248,8 +248,8 @@ def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[t
     """Return the ids of a spec's dependencies, and how many of the dependencies are unfinished.
 
     Each dependency must exist in a queue that the API key can access. Workspace tasks are treated as missing,
-    even for an admin key. Otherwise the new task's lease would reveal their outputs to a worker outside the
-    workspace.
+    even for an admin key. A task receives its dependencies' outputs, and a workspace's outputs must stay
+    inside that workspace.
     """
     named = spec.depends_on
     found = {

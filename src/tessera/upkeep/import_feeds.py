@@ -87,7 +87,7 @@ class Feeds:
         """
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
-            raise Conflict("items are missing between the store's copy of this feed and the export's")
+            raise Conflict("cannot continue this feed: the export lacks the next item")
         if unused_up_to > feed.head:
             self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
         feed.head = entry.cursor

@@ -86,7 +86,7 @@ class Objects:
         if row.version <= head:
             raise LeftOut("the store's object has newer versions but is missing some of the exported ones")
         if head and (row.version != head + 1 or entry.oldest):
-            raise Conflict("versions are missing between the store's copy of this object and the export's")
+            raise Conflict("cannot update this object: the export lacks its next version")
         self._new.setdefault(name, {})[row.version] = row
         plan.add("import_object", row, bucket=entry.bucket)
         return True

@@ -194,7 +194,7 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
     wants_move = request.endpoint_id != existing.endpoint_id and _names_open_endpoint(tx, request.endpoint_id)
     if wants_move and old.state == states.LIVE:
         raise IdempotencyConflict(
-            "the message belongs to another endpoint, which is live",
+            "cannot redirect this wake, because its current endpoint is still running",
             message_id=existing.message_id,
             differs=["endpoint_id"],
         )

@@ -95,7 +95,7 @@ function checked(rows) {
   return rows.map((row, place) => {
     const number = place + 1;
     if (row.sequence_number !== number) {
-      throw new Failed(`row ${number}: found row ${row.sequence_number} instead`);
+      throw new Failed(`row ${number}: missing; the next row in the file is ${row.sequence_number}`);
     }
     let message, digest, time;
     try {

@@ -107,7 +107,7 @@ def checked(rows: list[Row]) -> Found:
     previous, last_ns = bytes(48), 0
     for number, row in enumerate(rows, 1):
         if row["sequence_number"] != number:
-            raise Failed(f"row {number}: found row {row['sequence_number']} instead")
+            raise Failed(f"row {number}: missing; the next row in the file is {row['sequence_number']}")
         try:
             message = decoded(row["message"])
             digest = running_hash(previous, row, message)

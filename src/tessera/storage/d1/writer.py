@@ -277,7 +277,7 @@ class Writer:
             yield bind_named("sweep_marks")
 
     def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
-        """Yield the reads to check again at commit time. If any result has changed, the commit must fail."""
+        """Yield the reads that the commit must repeat. If any result has changed, the commit must fail."""
         for entry in decided:
             for read in entry.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:

@@ -56,6 +56,6 @@ class MissingLocks:
             raise Unlocked
 
     def abort_if_any(self) -> None:
-        """Raise `Unlocked` if the operation has read any row that is unlocked or newer than its timestamp."""
+        """Raise `Unlocked` if the operation read an unlocked row, or a row that changed after it started."""
         if self.serials or self.statements or self.not_before:
             raise Unlocked
