@@ -221,7 +221,7 @@ def test_rows_stop_at_a_gap(network: Network, log: HederaLog) -> None:
         network.put(topic, b"%d" % number)
     network.hidden = {3}
     assert [row.sequence_number for row in done(log.read(topic))] == [1, 2]
-    with pytest.raises(Unavailable, match="does not show"):
+    with pytest.raises(Unavailable, match="not in the ordered log yet"):
         done(rows_through(log, topic, 0, 4))
 
     network.hidden = set()

@@ -109,7 +109,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
 
 def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -> Jobs:
     """List model jobs, oldest first, for one task or for every queue that the caller can access."""
-    serial, queues = None, tasks.covered(tx, caller)
+    serial, queues = None, tasks.all_covered(tx, caller)
     if request.task_id is not None:
         serial = tasks.readable_task(tx, caller, request.task_id).serial
     last = 0 if not request.after else _get_job(tx, caller, request.after).job

@@ -113,11 +113,11 @@ def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts
     With `recount`, also count the task rows in the same snapshot, and compare the result with the stored
     counts.
     """
-    is_visible = _names(tx, caller)
-    stored, as_of = _by_queue(tx.all("counts"), is_visible), rfc3339(tx.now)
+    visible = _names(tx, caller)
+    stored, as_of = _by_queue(tx.all("counts"), visible), rfc3339(tx.now)
     if not request.recount:
         return Counts(as_of=as_of, queues=stored)
-    counted = _by_queue(tx.all("recount"), is_visible)
+    counted = _by_queue(tx.all("recount"), visible)
     return Counts(as_of=as_of, queues=stored, recount=counted, agree=stored == counted)
 
 
@@ -134,9 +134,9 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: QueueRef
 
 def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Health:
     """Report the health of the store and its queues. No API key is required."""
-    reaped, is_visible = tx.one("reaper_last_run"), task_rows.visible_queues(tx, caller)
+    reaped, visible = tx.one("reaper_last_run"), task_rows.visible_queues(tx, caller)
     rows: dict[str, HealthRow] = {row.name: row for row in tx.all("health", now=tx.now)}
-    stalled_names = stalled.stalled_queues(tx, is_visible, rows)
+    stalled_names = stalled.stalled_queues(tx, visible, rows)
     return Health(
         db_ok=tx.writable,
         version=VERSION,
@@ -144,7 +144,7 @@ def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) 
         reaper_last_run=None if reaped is None else rfc3339(reaped.value),
         queues={
             queue.name: _health(tx, queue, rows[queue.name], queue.name in stalled_names)
-            for queue in is_visible
+            for queue in visible
             if queue.name in rows
         },
     )

@@ -134,14 +134,15 @@ def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
     return tx.one("queue_numbered", queue=task.queue)
 
 
-def covered(tx: Transaction, caller: Caller, queue: str | None = None) -> str | None:
-    """Return the queues that a list operation should search, as a JSON array of queue numbers.
+def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
+    """Return the number of `queue` as a JSON array, after checking access. Default to `all_covered`."""
+    if queue is None:
+        return all_covered(tx, caller)
+    return json_text([accessible_queue(tx, caller, queue).queue])
 
-    The array holds `queue` if it is given, and otherwise every queue that the caller can access. For an admin
-    with access to all queues, return None instead of listing them all.
-    """
-    if queue is not None:
-        return json_text([accessible_queue(tx, caller, queue).queue])
+
+def all_covered(tx: Transaction, caller: Caller) -> str | None:
+    """Return the numbers of the queues that the caller can access, as a JSON array, or None for all."""
     if caller.queues is None and caller.admin:
         return None
     return json_text([row.queue for row in visible_queues(tx, caller) if grants.sees_queue(caller, row.name)])

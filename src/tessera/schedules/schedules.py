@@ -51,7 +51,7 @@ def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: 
 
 def schedules(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Schedules:
     """List the schedules of the queues that the caller can access, sorted by name."""
-    queues = tasks.covered(tx, caller)
+    queues = tasks.all_covered(tx, caller)
     rows = tx.all("schedules_page", after=request.after or "", queues=queues, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
     return Schedules(schedules=[_to_model(row) for row in page], next=after)

@@ -35,7 +35,7 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     Workers whose lease expired in the last hour are included too. Only queues that the caller can read are
     covered.
     """
-    queues = tasks.covered(tx, caller)
+    queues = tasks.all_covered(tx, caller)
     rows: list[TaskRow] = tx.all(
         "tasks_page_of",
         after=0,
@@ -85,11 +85,9 @@ def _lapses(tx: Transaction, caller: Caller) -> Sequence[EventRow]:
         type=EVENT_NUMBER["lease_lapsed"],
         limit=LEASES_SCANNED_MAX,
     )
-    is_visible = {queue.name for queue in tasks.visible_queues(tx, caller)}
+    visible = {queue.name for queue in tasks.visible_queues(tx, caller)}
     return [
-        event
-        for event in events
-        if event.queue in is_visible and grants.sees_queue(caller, event.queue or "")
+        event for event in events if event.queue in visible and grants.sees_queue(caller, event.queue or "")
     ]
 
 
