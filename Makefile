@@ -1,7 +1,7 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
 .PHONY: help demo quick test system-programs tmux postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
-	suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
+	suite suite-edge suite-d1 edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
 BIN := .venv/bin
@@ -49,7 +49,12 @@ test:  ## run all checks and tests
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES)
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES) BACKEND=http
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES) BACKEND=postgres
+	$(MAKE) --no-print-directory --jobs 2 suite-edge suite-d1
+
+suite-edge:
 	$(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
+
+suite-d1:
 	$(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
 # Run serially, because apt-get takes a lock.
