@@ -200,7 +200,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
         (0, {"proof": None}, "claimed, but has no proof"),
         (1, {"proof": None}, "missed, but has no proof"),
         (0, {"proof": {**listed[0]["proof"], "sequence_number": 0}}, "row 0 is missing"),
-        (1, {"proof": listed[0]["proof"]}, "row 1 is not its message"),
+        (1, {"proof": listed[0]["proof"]}, "row 1 does not contain this claim's message"),
         (1, {"state": "claimed"}, "claimed, but the log shows that it lost"),
         (0, {"agent_id": "agt_9"}, "its agent_id is not the one in row 1"),
         (2, {"task_id": "t_9"}, "its task_id is not the one in row 3"),
