@@ -1,7 +1,7 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
 .PHONY: help demo quick test system-programs tmux postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
-	suite suite-edge suite-d1 edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
+	test-packages test-backends suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
 BIN := .venv/bin
@@ -44,18 +44,19 @@ quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or Postg
 
 test:  ## run all checks and tests
 	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare
+	$(MAKE) --no-print-directory --jobs 2 test-packages test-backends
+
+test-packages:
 	$(IN_MEMORY) $(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
 		$(addprefix --ignore ,$(CHECKED))
-	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES)
-	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES) BACKEND=http
-	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES) BACKEND=postgres
-	$(MAKE) --no-print-directory --jobs 2 suite-edge suite-d1
 
-suite-edge:
-	$(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
-
-suite-d1:
-	$(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
+# These run at a lower priority, in the CPU time that the other tests leave idle.
+test-backends:
+	nice -n 5 $(MAKE) --no-print-directory suite
+	nice -n 5 $(MAKE) --no-print-directory suite BACKEND=http
+	nice -n 5 $(MAKE) --no-print-directory suite BACKEND=postgres
+	nice -n 5 $(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
+	nice -n 5 $(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
 # Run serially, because apt-get takes a lock.
 system-programs:

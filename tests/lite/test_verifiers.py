@@ -208,7 +208,11 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
         (0, {"fencing_token": 7}, "token or lease duration does not match log row 1"),
         (0, {"proof": {**listed[0]["proof"], "sequence_number": 9}}, "row 9 is missing"),
         (0, {"proof": {**listed[0]["proof"], "running_hash": "AA=="}}, "its running_hash differs from row 1"),
-        (0, {"proof": {**listed[0]["proof"], **listed[2]["proof"]}}, "row 3 is not its message"),
+        (
+            0,
+            {"proof": {**listed[0]["proof"], **listed[2]["proof"]}},
+            "row 3 does not contain this claim's message",
+        ),
     ):
         wrong = list(listed)
         wrong[place] = {**listed[place], **fields}

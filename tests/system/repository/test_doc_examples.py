@@ -31,6 +31,8 @@ for name in claude claude-agent-acp; do
     printf '#!/bin/sh\\nexec python3 -S %s\\n' SCRIPTED_AGENT > .git/agent/$name; chmod +x .git/agent/$name
 done
 """.replace("SCRIPTED_AGENT", str(ROOT / "tests" / "swarm" / "scripted_agent.py"))
+# Backups are named after the current second, and a test can repeat a page within one second.
+BACKUP = 'tessera queues define review; for f in *-*.db; do [ ! -e "$f" ] || mv "$f" "$f.old"; done'
 # Each page, its setup script, and the phrases expected from the first and the second run.
 PASTED = [
     (
@@ -45,8 +47,8 @@ PASTED = [
     ("docs/guides/swarm.md", AGENT, ["Merge tessera/do-"], ["Merge tessera/do-"]),
     ("docs/guides/handover.md", "", ["Read b.py, not a.py.", "The board"], ["shown before"]),
     ("docs/guides/tasks.md", "", ['"subject":"Signing keys, again"'], ['"subject":"Signing keys, again"']),
-    ("docs/guides/backup.md", "tessera queues define review", ["Restored "], ["Restored "]),
-    ("docs/guides/upgrading.md", "tessera queues define review", ["Restored "], ["Restored "]),
+    ("docs/guides/backup.md", BACKUP, ["Restored "], ["Restored "]),
+    ("docs/guides/upgrading.md", BACKUP, ["Restored "], ["Restored "]),
     (
         "docs/guides/lite.md",
         "",
