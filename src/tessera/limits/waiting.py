@@ -1,8 +1,8 @@
 """Read-only statistics about a queue with limits, such as how many of its ready tasks are blocked.
 
-A task group is a set of tasks with the same queue, kind, effect class, priority and resources. A claim marks
-the groups that it finds blocked, but a blocked group may not be marked yet. So these functions check the
-limits again, with the same rules as a claim, for the groups at the front of the queue.
+A task group is a set of tasks with the same queue, kind, effect class, priority and resources. A group is
+marked as blocked only when a claim finds it blocked, so an unmarked group may be blocked too. These functions
+therefore recheck the limits for the groups at the front of the queue, using the same rules as a claim.
 """
 
 from __future__ import annotations
@@ -71,11 +71,11 @@ def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> 
 
 
 def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return when the longest-waiting task became ready, or None if there is no such task.
+    """Return the time at which the oldest ready task became ready, or None if there is no such task.
 
-    A task that is blocked by one of its resources does not count. A task that is blocked by a pause or limit
-    on its queue or kind does count, so that the age of the backlog stays visible. `health` supplies the time
-    for tasks without resources.
+    This ignores tasks that are blocked by a resource. It includes tasks that are blocked by a pause or limit
+    on their queue or kind, so that the age of the backlog stays visible. For tasks without resources, the
+    time comes from `health`.
     """
     if not queue.limited or not health.ready:
         return health.oldest_ready_at
@@ -98,9 +98,9 @@ def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[l
 
 
 def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
-    """Return the task groups nearest the front of the queue that no resource blocks.
+    """Return the first task groups in the queue that are not blocked by a resource.
 
-    `lanes` is a JSON array of the lanes (combinations of queue, kind and effect class) to search.
+    `lanes` is a JSON array of the lanes to search. A lane is one combination of queue, kind and effect class.
     """
     limit = HELD_BACK_COUNTED_MAX
     while True:

@@ -1,7 +1,7 @@
-"""Find a task's lineage: the original task and all the tasks that requeues created to replace it.
+"""Find a task's lineage, its chain of requeues: the original task, its replacement, and so on.
 
 The only stored link is `tasks.requeued_from`. A requeue always continues from the lineage's current task, so
-a lineage is a chain. In stores written by earlier releases, however, a lineage can have branches.
+a lineage does not branch. Stores written by earlier releases can contain branches, however.
 
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """
@@ -19,9 +19,9 @@ from tessera.storage.port import Transaction
 
 
 class Lineages:
-    """A cache of lineages. A lineage is a task together with the tasks that requeues created to replace it.
+    """A cache of lineages. A lineage is a chain of requeues: a task, its replacement, and so on.
 
-    The lineage of a task that was never requeued is empty.
+    If a task was never requeued, its lineage is empty.
     """
 
     def __init__(self, tx: Transaction, serials: Iterable[int] = ()) -> None:
@@ -59,10 +59,13 @@ class Lineages:
         return members[0].serial if members else serial
 
     def current(self, serial: int) -> int:
-        """Return the serial (row number) of the task that matters now in a chain of requeues.
+        """Return the serial (row number) of the current task in a chain of requeues.
 
-        Choose the unfinished task if there is one. Otherwise choose the newest task, with one exception: if a
-        task succeeded and all later tasks were cancelled, choose the task that succeeded.
+        The current task is the first of these that exists:
+
+        1. An unfinished task.
+        2. A task that succeeded, if all later tasks were cancelled.
+        3. The newest task.
         """
         members = self.members(serial)
         if not members:
@@ -113,10 +116,10 @@ def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
 
 
 def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int, str]:
-    """Return the ids of the tasks that replace the dead or cancelled tasks in `rows`.
+    """Find the replacement of each dead or cancelled task in `rows`.
 
-    The result is keyed by the serial (row number) of the replaced task. Tasks that were not requeued are
-    omitted.
+    Return a map from the old task's serial (row number) to the replacement's id. Tasks that were not requeued
+    are omitted.
     """
     failed = [row.serial for row in rows if row.state in FAILED]
     lineages = Lineages(tx, failed)

@@ -116,13 +116,15 @@ class Links:
 def waiters_of(
     tx: Transaction, lineages: Lineages, serials: Iterable[int], *waiter_states: int
 ) -> dict[int, list[Link]]:
-    """Return the links from failed tasks to their parents and dependents (their waiters).
+    """Find the parents and dependents (waiters) of failed tasks, and return the links to them.
 
-    A lineage is a task plus the tasks that replaced it through requeues. This checks every failed task in the
-    lineages of `serials`. A task that was never requeued is assumed to have failed.
+    For each task in `serials`, this looks at every failed task in its lineage (chain of requeues). A task
+    that was never requeued is assumed to have failed.
 
-    A link is left out if the waiter's state is not in `waiter_states`, or if the waiter is a parent whose
-    child was already replaced. The result is keyed by the serial (row number) of each lineage's first task.
+    Only waiters in one of the `waiter_states` are included. A parent is skipped if its failed child was
+    already replaced.
+
+    The result is keyed by the serial (row number) of each lineage's first task.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()

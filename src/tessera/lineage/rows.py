@@ -32,7 +32,10 @@ class Link(Row, frozen=True):
 
 
 class SavedState(Row, frozen=True):
-    """The number of inputs and checkpoints saved for a task's next attempt. `resume` adds the inputs."""
+    """Counts of the inputs and checkpoints that are saved for a task's next attempt.
+
+    An input is saved when a parked task is resumed.
+    """
 
     serial: int
     inputs: int

@@ -105,7 +105,7 @@ class Selection:
         }
 
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
-        """Select a task for requeue. It must have ended, and so must any tasks that already replaced it.
+        """Select a task for requeue. The task and all of its existing replacements must have ended.
 
         Raise `TesseraError` if the caller may not start the task, if the task's brief or inputs are gone, or
         if another task holds the same unique key.
@@ -169,9 +169,9 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Return a warning for each task that will still lack a child's or dependency's result.
+        """Return warnings about tasks that will miss a result even after this requeue, keyed by task id.
 
-        The warnings are keyed by task id.
+        For example, a replacement task may depend on a failed task that is not being requeued.
         """
         return self._without_prerequisite() | self._left_behind()
 

@@ -54,8 +54,8 @@ class Succession:
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
         """Create the replacement tasks and link them to their parents, children, dependencies and dependents.
 
-        `event_data` is added to the `requeued` events. Some children are requeued only because they were
-        cancelled with their parent. Their events do not get `event_data`.
+        Each replacement gets a `requeued` event that includes `event_data`. The data is left out for a
+        cancelled child that is requeued only because its parent is.
         """
         if not self._new:
             return

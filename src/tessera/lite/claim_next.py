@@ -72,7 +72,7 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
         yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
         raise Unavailable(
-            "the account that pays for this store's claims is not in the role's list of accounts",
+            "cannot claim: this store's payer account is not in the role's list of accounts",
             definite=True,
         )
     try:

@@ -38,7 +38,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
             raise IdempotencyConflict("the task id is already in use: choose another")
         return EnqueuedBefore(task_id=known[request.task_id].task_id)
     if request.task_id is not None and removed_tasks.of_tasks(tx, [request.task_id]):
-        raise IdempotencyConflict("the task id belonged to a removed task: choose another")
+        raise IdempotencyConflict("a removed task already used this id: choose a different id")
     depends_on = _dependencies(tx, request, known)
     requirement_key = (
         queue.queue,

@@ -131,7 +131,7 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
     if queue.workspace_id not in (None, request.workspace_id):
         raise InvalidState("the queue belongs to another workspace")
     if queue.workspace_id is None and tx.one("has_tasks", queue=queue.queue).value:
-        raise InvalidState("the queue has already had tasks: define a new queue for the workspace")
+        raise InvalidState("the queue was already used for tasks: define a new queue for the workspace")
     runtime.reach("assign_queue.read")
     if queue.workspace_id == request.workspace_id:
         return assignment

@@ -60,8 +60,8 @@ def previous_response(
 
     Returns `Pending` if a claim with the same key is in progress, or None if the new claim should proceed.
 
-    A request that loses one task may go on to try another. `last` is then the id of the lost claim, which
-    this lookup ignores.
+    If another agent wins a task, the same request may try the next task. Pass the id of the losing claim as
+    `last`, so that the new try is not mistaken for a repeated request.
     """
     row: RequestRow | None = tx.one(
         "request_keyed",
@@ -109,7 +109,7 @@ def save_request(
 def save_response(
     tx: Transaction, target: ClaimTarget, request: ClaimRequest, answer: StoredResponse
 ) -> None:
-    """Store a response that grants no lease, so that a repeated request gets the same response.
+    """Store the response to a claim that got no lease, so that a repeated request gets the same response.
 
     A rejection is kept for a day. Any other response is kept for its `retry_after_seconds`.
     """

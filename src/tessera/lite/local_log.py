@@ -45,12 +45,13 @@ class LocalLog:
         return result[0]
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message. Return its proof and the messages numbered from `after + 1` up to the new
-        one.
+        """Append a claim message, and return `(proof, messages)`.
 
-        The append and the read normally share one transaction. If there are many messages to read, the read
-        happens after the transaction, so that it does not delay other writes. This can happen if an earlier
-        claim for the task was abandoned long ago.
+        `messages` runs from sequence number `after + 1` through the new message.
+
+        The append and the read normally share one transaction. A long read happens after the transaction
+        instead, so that it does not delay other writes. A read can be long if an earlier claim for the task
+        was abandoned long ago.
         """
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))
@@ -81,8 +82,8 @@ class LocalLog:
 def append_message(tx: Transaction, runtime: Runtime, caller: Caller, request: AppendMessage) -> AppendResult:
     """Append a message to a topic, creating the topic if needed.
 
-    The message's consensus time is the transaction's time. If necessary, the time is raised to one nanosecond
-    after the latest message in any topic, so that consensus times always increase.
+    The message's consensus time is normally the transaction's time. Consensus times must increase across all
+    topics, so a message is always timed at least one nanosecond after the previous message.
     """
     (result,) = append_messages(tx, runtime, [(caller, request)])
     return result

@@ -234,7 +234,7 @@ class Missed(Answer, frozen=True, tag_field="status", tag="missed"):
 class Rejected(Answer, frozen=True, tag_field="status", tag="rejected"):
     """The response when a claim is not permitted.
 
-    `retryable` is true if a retry with a new idempotency key may succeed without any other change.
+    If `retryable` is true, the same request may succeed later. Use a new idempotency key for the retry.
     """
 
     status: ClassVar[str] = "rejected"
@@ -393,9 +393,9 @@ class TopicRows(Model, frozen=True):
 class TopicVerified(Answer, frozen=True):
     """The result of verifying one topic.
 
-    `rows` is the number of messages checked, and `claims` is the number of stored claims checked. `contests`
-    is the number of leases that those messages competed for. `unseen` is the number of claims that have not
-    reached Hedera's mirror node yet.
+    `rows` counts the messages checked, and `claims` counts the stored claims checked. `contests` counts the
+    contests in those messages. A contest is the set of claims that compete for one lease. `unseen` counts the
+    claims that have not reached Hedera's mirror node yet.
 
     `finding` is the first problem found, if any. If the topic could not be read, `unread` says why. Such a
     topic may still be valid.

@@ -133,8 +133,8 @@ def rows_through(
 ) -> Operation[list[TopicMessage]]:
     """Return the messages numbered from `after + 1` to `sequence_number`, inclusive.
 
-    To find out which claim won a task, you need every claim for that task, so `after` must come before the
-    first of them. Raises `Unavailable` if the log does not show all the messages yet.
+    To determine who won a task, choose a range that starts at or before the first claim for that task. Raises
+    `Unavailable` if the log does not show all the messages yet.
     """
     rows: list[TopicMessage] = []
     while after < sequence_number:

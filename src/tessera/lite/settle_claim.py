@@ -57,9 +57,9 @@ class Settled(Struct, frozen=True):
 def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
     """Finalize a claim: store its proof, and lease the task if the claim won and the task is still available.
 
-    The task's fencing token is incremented without a lease in two cases: the claim won but can no longer get
-    the lease, or its message never reached the log. This voids all log messages for the old token, so a late
-    message cannot win the task.
+    A claim may win but no longer qualify for the lease, or its message may never reach the log. In both cases
+    no lease is granted, but the task's fencing token is still incremented. This voids all log messages for
+    the old token, so a late message cannot win the task.
 
     A claim that is already final is left unchanged.
     """

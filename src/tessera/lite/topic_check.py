@@ -57,9 +57,10 @@ class TopicCheck:
         return None
 
     def end(self, sequence_number: int, running_hash: bytes | None) -> str | None:
-        """Check that the last row read matches the topic's recorded last sequence number and running hash.
+        """Check that the last row read is the topic's last row.
 
-        Return a description of the mismatch, or None.
+        The arguments are the values that the store recorded for the end of the topic. Return a description of
+        the mismatch, or None.
         """
         last = self.chain.sequence_number
         if last < sequence_number:
@@ -71,9 +72,9 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that each claim that won a task in the current page of the log is in `known`.
+        """Check that the store knows every winning claim in the current page of the log.
 
-        Return the first problem, or None.
+        `known` holds the ids of the stored claims. Return the first problem, or None.
         """
         for claim_id in self.contested:
             if claim_id not in known:

@@ -136,7 +136,10 @@ def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 
 
 def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
-    """Return the next page of a topic's pending proofs, and the last verified position before that page."""
+    """Return the next page of a topic's pending proofs.
+
+    The result also says where to resume checking: at the last verified message before that page.
+    """
     grants.require_admin(caller)
     proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)
     if not proofs:

@@ -126,9 +126,8 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
     """Check claims whose messages are not in the log, and return `(count, problem)`.
 
-    A claim with a pending proof is fine, because its message may still arrive. If all the claims are pending,
-    return their number and None. Any other claim means that a message has gone missing, so return 0 and a
-    description of the problem.
+    If a claim's proof is pending, its message may still arrive. Otherwise the message has been lost. The
+    result is `(len(claims), None)` if all the proofs are pending, and `(0, problem)` if a message is lost.
     """
     for claim in claims:
         if claim.proof_status != PENDING:

@@ -61,7 +61,7 @@ class Tool(Struct, frozen=True):
         document = strict_json(arguments)
         for name in waitable.FIELDS:  # checked first, because the operation's own limit is higher
             if isinstance(wait := arguments.get(name), int | float) and wait > TOOL_WAIT_SECONDS_MAX:
-                raise InvalidRequest(f"{name}: at most {TOOL_WAIT_SECONDS_MAX} seconds over MCP")
+                raise InvalidRequest(f"{name}: an MCP call can wait at most {TOOL_WAIT_SECONDS_MAX} seconds")
         return decode(document, self.row.ask), document
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
@@ -133,8 +133,8 @@ def catalog(wide: bool) -> dict[str, Tool]:
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
     """Build the tool for an operation. The request fields in `hidden` are left out.
 
-    Clients validate responses against the output schema that they already have, so that schema must not
-    change. It therefore omits the fields in `NEWER`, which were added after the tool's release.
+    The output schema omits the fields in `NEWER`, which were added after the tool's release. That schema must
+    not change, because clients validate responses against their existing copy of it.
     """
     name = row.name
     response = Claimed if issubclass(row.ask, Claim) else row.answer

@@ -70,7 +70,8 @@ def _in_flight(ledger: Ledger) -> Record:
     intent.require_consistent()
     if ledger.row(intent.record.filename) is not None:
         raise InvalidState(
-            f"message {intent.record.filename} was already delivered: the next send will complete it"
+            f"message {intent.record.filename} was already delivered, so it cannot be abandoned: "
+            "the next send will complete it"
         )
     return intent.record
 

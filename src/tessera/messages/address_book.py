@@ -76,9 +76,10 @@ class Catalog:
         return addresses.resolve(self.book(), wanted, self.path)
 
     def contested(self) -> legacy_identities.Contested:
-        """Return the old-style `<host>.<identity>` names that more than one agent used.
+        """Return the names that several agents shared before ids were introduced.
 
-        Some of those agents were given new ids. The result maps each old name to these new ids.
+        Migration gave some of those agents new ids. The result maps each shared `<host>.<identity>` name to
+        the new ids.
         """
         return legacy_identities.read(self.root)
 

@@ -60,7 +60,8 @@ def move(catalog: Catalog, wanted: str, bus_address: str) -> Subject:
             raise InvalidState(f"agent {subject.agent.known_id} is retired")
         if host != subject.agent.host:
             raise InvalidRequest(
-                f"agent {subject.agent.known_id} cannot move off host {subject.agent.host!r}"
+                f"agent {subject.agent.known_id} cannot move off host {subject.agent.host!r}: "
+                "choose an address on the same host"
             )
         _require_free(book, host, address, ignore=subject)
         return _declare(catalog, subject, msgspec.structs.replace(subject.agent, address=address))

@@ -97,7 +97,7 @@ class Directory:
             try:
                 name.encode()
             except UnicodeEncodeError as error:
-                raise LedgerDamaged(f"{self.where(ascii(name))} filename is not UTF-8") from error
+                raise LedgerDamaged(f"a filename is not UTF-8: {self.where(ascii(name))}") from error
         return found
 
     def has(self, name: str) -> bool:

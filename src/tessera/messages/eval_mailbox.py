@@ -53,7 +53,10 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
     """
     draft.validate()
     if draft.idempotency_key is not None:
-        raise InvalidRequest("an external mailbox has no list of sent messages")
+        raise InvalidRequest(
+            "idempotency_key: an external mailbox has no list of sent messages to check for duplicates: "
+            "omit the key"
+        )
     try:
         with ExitStack() as stack:
             if isinstance(to, Subject):

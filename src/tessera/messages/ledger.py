@@ -202,8 +202,8 @@ def _stem(name: str, label: str) -> str:
 def require_newest(record: Record, newest: Record | None) -> None:
     """Raise `LedgerDamaged` unless `record` equals `newest`, the last committed message.
 
-    Call this if a send has committed `record` and deleted `active.json`, but has left the record in
-    `pending/`. That can only be true of the last send.
+    Call this for a committed record that is still in `pending/` after `active.json` was deleted. Every send
+    first cleans up after the previous one, so only the last message can be in that state.
     """
     if newest is None or newest.filename != record.filename:
         raise LedgerDamaged(f"active.json is missing for the committed message: {record.filename}")

@@ -89,9 +89,9 @@ class Party:
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
     """Work out which agent `value` refers to. `value` is the sender or recipient in a message record.
 
-    `owner` is used only if several agents once shared that name. Pass an agent's id if the record's location
-    identifies the agent: for example, the sender in an agent's own sent ledger is that agent. Otherwise pass
-    None.
+    If several agents once shared that name, the result is the agent with the id `owner`. Pass `owner` if you
+    know the agent from where the record is stored: for example, every record in an agent's sent ledger was
+    sent by that agent. Otherwise pass None.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:
@@ -100,7 +100,7 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
 
 
 def read(root: Directory) -> Contested:
-    """Map each name that agents once shared to the new ids of the agents that gave it up.
+    """Return the names that several agents once shared, each with the new ids assigned in its place.
 
     The ids are read from `legacy-id-collisions.json` and `agent-id-migration.json`. A missing file counts as
     empty. An unreadable or invalid file raises `LedgerDamaged`.
@@ -113,7 +113,9 @@ def read(root: Directory) -> Contested:
             collisions = _parsed(control, COLLISIONS, Collisions)
             migration = _parsed(control, MIGRATION, Migration)
     except OSError as error:
-        raise LedgerDamaged(f"reading collision metadata: {error.strerror}") from error
+        raise LedgerDamaged(
+            f"cannot read the agent id collision metadata in {root.where(CONTROL)}: {error.strerror}"
+        ) from error
     pairs = [
         *(
             (entry.legacy_bus_identity, assigned)

@@ -431,7 +431,7 @@ class Mail:
         if parsed.from_id is not None:
             return addresses.resolve(book, AgentId(parsed.from_id), self.catalog.path)
         if not parsed.from_:
-            raise Unattributed(f"message {filename} has no `from` to reply to")
+            raise Unattributed(f"cannot reply: message {filename} has no `from` header")
         if legacy_identities.attribute(parsed.from_, None, 1, None, self.catalog.contested()).id is None:
             detail = (
                 f"cannot reply to {parsed.from_!r}: it is a historical address with no attributable agent"

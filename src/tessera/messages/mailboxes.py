@@ -68,7 +68,7 @@ class Boxes:
         except FileExistsError:
             if self.inbox.read(filename) != content:
                 raise MessageCollision(
-                    f"message filename collision with different bytes: {filename}"
+                    f"the inbox already has a message named {filename} (a collision with different bytes)"
                 ) from None
             self.inbox.sync_file(filename)
         if self._is_archived(filename, content):  # The recipient archived it in the meantime.
@@ -77,7 +77,9 @@ class Boxes:
     def _is_archived(self, filename: str, content: bytes) -> bool:
         archived = None if self.archive is None else self.archive.read_or_none(filename)
         if archived is not None and archived != content:
-            raise MessageCollision(f"archived message differs from pending send {filename}")
+            raise MessageCollision(
+                f"cannot deliver {filename}: an archived message differs but has the same name"
+            )
         return archived is not None
 
     def move_to_archive(self, filename: str) -> None:

@@ -94,9 +94,7 @@ def require_key(key: str | None) -> None:
         return
     require_line(key, "idempotency_key")
     if not key or key != key.strip():
-        raise InvalidRequest(
-            "message idempotency key must be non-empty single-line text without surrounding whitespace"
-        )
+        raise InvalidRequest("idempotency_key: must be one non-empty line, without surrounding whitespace")
 
 
 def one_line(text: str) -> str:

@@ -127,7 +127,7 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
         chain.nodes.add(name)
         name = node.previous
     if name is not None:
-        raise LedgerDamaged(f"the ledger's length does not match its index: {name} precedes the first commit")
+        raise LedgerDamaged(f"the ledger's length does not match its index: found an extra commit {name}")
     return chain
 
 
@@ -147,11 +147,15 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
         return
     if active.filename not in chain.rows:
         if intent.record is None:
-            raise LedgerDamaged(f"in-flight message {active.filename} is not committed")
+            raise LedgerDamaged(
+                f"in-flight message {active.filename} is not committed and has no pending file"
+            )
         return
     assert chain.newest is not None
     if chain.newest.filename != active.filename:
-        raise LedgerDamaged(f"in-flight message {active.filename} was committed before the latest message")
+        raise LedgerDamaged(
+            f"active.json is stale: it names {active.filename}, which was sent before the latest message"
+        )
     if ledger_documents.digest(chain.newest) != active.record_digest:
         raise LedgerDamaged(f"in-flight message {active.filename} does not match the committed message")
 
@@ -174,7 +178,7 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
 
 
 def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
-    """Check that each message with an idempotency key has one file in `keys/`, and that no other files exist.
+    """Check that `keys/` has exactly one file for each message with an idempotency key, and nothing else.
 
     An unfinished send may not have written its key file yet.
     """

@@ -41,7 +41,7 @@ class Draft:
         naming.require_line(self.subject, "subject")
         naming.require_line(self.in_reply_to, "in_reply_to")
         if len(self.tags) > limits.MESSAGE_TAGS_MAX:
-            raise InvalidRequest(f"tags: more than {limits.MESSAGE_TAGS_MAX}")
+            raise InvalidRequest(f"tags: more than {limits.MESSAGE_TAGS_MAX} tags were given")
         for position, tag in enumerate(self.tags):
             naming.require_line(tag, f"tags[{position}]")
             if "," in tag or not tag.strip():
@@ -152,7 +152,7 @@ def recipient_of(record: Record, book: Book, contested: legacy_identities.Contes
     if party.id is None:
         raise Unattributed(f"{record.to!r} is an old name that two agents shared")
     if party.kind != "agent":
-        raise InvalidState(f"{record.to!r} is a {party.kind} address")
+        raise InvalidState(f"{record.to!r} is a {party.kind} address, not an agent")
     found = [subject for subject in book.subjects if subject.agent.known_id == party.id]
     if len(found) != 1:
         raise LookupError(f"{len(found)} agents have the id {party.id!r} in catalog {catalog}")

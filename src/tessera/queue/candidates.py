@@ -142,7 +142,10 @@ class CandidateTasks(Struct):
         return found
 
     def _read(self, scan: Scan, count: int) -> None:
-        """Read ready tasks from the database: `count` of them, plus one for each task already taken."""
+        """Read up to `count + len(self.taken)` ready tasks from the database.
+
+        The database still lists the taken tasks as ready, so the extra rows make up for them.
+        """
         queue, kinds, effects = scan
         limit = count + len(self.taken)
         if kinds is None and effects is None:

@@ -75,15 +75,13 @@ class Assignments(Struct):
         self.all += assigned
 
     def with_key(self, caller: Caller, queues: list[QueueRow], idempotency_key: str) -> list[Assignment]:
-        """Return the assignments that this caller already got in `queues` with the same idempotency key."""
+        """Return the tasks in `queues` that were already assigned to this caller and idempotency key."""
         numbers = {queue.queue for queue in queues}
         earlier = self._by_key.get((caller.key_id, idempotency_key), [])
         return [assignment for assignment in earlier if assignment.queue.queue in numbers]
 
     def first_expiry(self, queue: QueueRow) -> int | None:
-        """Return when the first of this transaction's new leases in `queue` expires, or None if it has
-        none.
-        """
+        """Return the earliest expiry time of the new leases in `queue`, or None if there are none."""
         expiries = (each.after.expires_at for each in self.all if each.queue.queue == queue.queue)
         return min(filter(None, expiries), default=None)
 
@@ -247,7 +245,7 @@ def _lease(item: Assignment | Lease) -> Lease:
 def _queue_names(request: Claim) -> list[str]:
     """Return the distinct queue names of a request, which must set exactly one of `queue` and `queues`."""
     if (request.queue is None) == (request.queues is None):
-        raise InvalidRequest("queue: specify exactly one of queue and queues")
+        raise InvalidRequest("queue: set either `queue` or `queues`, but not both")
     return [request.queue] if request.queue is not None else list(dict.fromkeys(request.queues or []))
 
 

@@ -42,7 +42,7 @@ def awaiting_any(tx: Transaction, serials: list[int]) -> list[Waiter]:
 
 
 def release(tx: Transaction, waiters: list[Waiter]) -> None:
-    """Subtract the finished children and dependencies from each waiting task's counts.
+    """Update the number of children and dependencies that each task is still waiting for.
 
     A task that has nothing left to wait for becomes ready.
     """

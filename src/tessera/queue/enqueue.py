@@ -261,7 +261,9 @@ def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[t
         raise Forbidden("depends_on: the API key cannot access the queue of one of the dependencies")
     for index, task_id in enumerate(named):
         if task_id in known.removed:
-            raise NotFound(f"depends_on[{index}]: the task finished and was removed by retention: omit it")
+            raise NotFound(
+                f"depends_on[{index}]: the task finished and was removed by retention: omit this dependency"
+            )
         if task_id not in found:
             raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")
     waited_for = {task.task_id: task.state for task in found.values()}

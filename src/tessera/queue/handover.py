@@ -80,9 +80,11 @@ def instructions_for(
 ) -> tuple[list[Instructions], list[ShownRow]]:
     """Return the instructions to send with a lease, and the rows that record their delivery.
 
-    A worker receives each version of the instructions in full only once, and its later leases omit the text.
-    A retry of the same claim gets the text again. `since`, the time at which the lease was claimed, tells a
-    retry from a new claim.
+    A worker receives the text of each version only once, unless it retries the same claim. Its later leases
+    omit the text.
+
+    `since` is the time at which the lease was claimed. The text is omitted only if the worker received it
+    before that time.
     """
     rows = all_instructions(tx, queue, task.kind)
     if not rows:

@@ -128,12 +128,10 @@ def result_id(result: int) -> str:
 
 
 def _outcomes(rows: list[OutcomeRow], room: int) -> tuple[list[Outcome], int]:
-    """Convert the rows of children or dependencies to `Outcome` models.
+    """Convert the rows of children or dependencies to `Outcome` models, and return `(outcomes, room_left)`.
 
-    Also return how many of the `room` bytes are left.
-
-    Outputs are included as long as they fit in `room` bytes. An output that is too large or corrupt is
-    replaced by null, but its hash and result id are still included.
+    The outputs may use up to `room` bytes in total. An output that is corrupt or does not fit is replaced by
+    null, but its hash and result id are still included.
     """
     outcomes = []
     for row in rows:

@@ -72,8 +72,8 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     """Report a model job's status, usage or cost.
 
     A finished job cannot change status. A job that was asked to stop stays `cancel_requested` until it
-    finishes. After an hour in that status without a report it becomes `incomplete`, and later reports still
-    record usage and cost. Cancelling a job while its lease is live fails the task.
+    finishes. If such a job gets no report for an hour, it becomes `incomplete`. Later reports still record
+    its usage and cost. If a job is cancelled while its lease is live, the task fails.
     """
     usage = optional_document(request.usage, "usage", USAGE_BYTES_MAX)
     if usage is not None and not usage.startswith("{"):

@@ -116,7 +116,7 @@ class DefineLimit(Model, frozen=True):
     """A concurrency limit (`at_once`) and a rate limit (`per_minute`) for a queue. Null means unlimited.
 
     With `kind`, the limits apply to all tasks of that kind together. With `resource`, they apply to the tasks
-    that use the resource. A resource ending in `*` applies separately to each resource with that prefix.
+    that use the resource. If `resource` ends in `*`, each resource with that prefix is limited separately.
     """
 
     queue: Name
@@ -409,9 +409,11 @@ class Note(Answer, frozen=True):
 class Question(Answer, frozen=True):
     """A question about a task, with the answer if there is one.
 
-    If the worker parked the task to wait for the answer, `park` is 1 for the task's first wait, 2 for the
-    second, and so on. If the worker kept working, `park` is null. `timed_out` is true if the wait timed out;
-    the question can still be answered. `answered_at` is null until there is an answer.
+    A worker can park the task to wait for the answer. `park` is then 1 if the task was parked for the first
+    time, 2 for the second time, and so on. If the worker kept working, `park` is null.
+
+    `timed_out` is true if the wait timed out. The question can still be answered after that. `answered_at` is
+    null until there is an answer.
     """
 
     question_id: str
@@ -548,8 +550,9 @@ class Release(Model, frozen=True):
 
     The task can be claimed again after `delay_seconds`.
 
-    `pause_seconds` also keeps the tasks that use `resource` from starting for that long. Without `resource`,
-    the pause applies to the task's shared resources. If the task has none, it applies to the task's kind.
+    Set `pause_seconds` to also pause `resource`: no task that uses it starts during that time. If `resource`
+    is omitted, the task's shared resources are paused. If the task has no shared resources, its kind is
+    paused.
     """
 
     task_id: KnownId
