@@ -121,8 +121,8 @@ class _Reply:
     def feed(self, chunk: bytes) -> None:
         """Parse the next bytes received from the server.
 
-        An empty `chunk` means that the server closed the connection. If the headers declare neither a length
-        nor a transfer encoding, this completes the response. Otherwise it raises `EOFError`.
+        An empty `chunk` means that the server closed the connection. That is the normal end of a response
+        that has no `Content-Length` or `Transfer-Encoding` header. In any other case, raise `EOFError`.
         """
         if chunk:
             self._parser.feed_data(chunk)

@@ -68,7 +68,7 @@ def difference(path: Path, after: str) -> str:
 def remove(path: Path, below: Path) -> None:
     """Delete a file and any parent directories that become empty.
 
-    The directory `below` and its own parents are never deleted.
+    Stop at the directory given as `below`, and keep that directory.
     """
     path.unlink()
     for directory in path.parents:

@@ -17,7 +17,7 @@ def result_or_error(function: Callable[..., Any], *args: Any) -> Any:
 
 
 def only(outcomes: Sequence[Any]) -> Any:
-    """Return the only outcome in `outcomes`. If the outcome is a `TesseraError`, raise it instead."""
+    """Return the single item in `outcomes`, or raise it if it is a `TesseraError`."""
     (outcome,) = outcomes
     if isinstance(outcome, TesseraError):
         raise outcome

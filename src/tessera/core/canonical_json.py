@@ -208,9 +208,9 @@ def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error:
 
 
 def _number(literal: str) -> object:
-    """Convert a JSON number literal to a value that msgspec will format as JavaScript does.
+    """Parse a JSON number, and return a value that msgspec writes the same way as JavaScript would.
 
-    This is called only for literals that have a fraction or an exponent.
+    This is called only for numbers that have a fraction or an exponent.
     """
     value = float(literal)
     size = abs(value)
@@ -233,7 +233,7 @@ _decode = msgspec.json.Decoder(float_hook=_number).decode
 def _orders_may_differ(text: bytes) -> bool:
     """Return True if keys could sort differently in UTF-16 and UTF-8.
 
-    The two orders differ only between characters from U+E000 to U+FFFF and characters above U+FFFF.
+    This requires two characters in the text: one in the range U+E000 to U+FFFF, and one above U+FFFF.
     """
     return any(lead in text for lead in _LEADS_BEFORE_SURROGATES) and any(
         lead in text for lead in _LEADS_OF_PAIRS

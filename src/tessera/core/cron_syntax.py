@@ -32,7 +32,11 @@ _ANY_DATE: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def normalized(cron: str) -> str:
-    """Expand a shorthand such as `@daily`, and write Sunday as 7 at the end of a range such as `SAT-SUN`."""
+    """Rewrite a cron expression so that the CronSim library can parse it.
+
+    Shorthands such as `@daily` are expanded. A range that ends on Sunday gets the number 7, so `SAT-SUN`
+    becomes `SAT-7`.
+    """
     fields = _SHORTHANDS.get(cron.strip().lower(), cron).split()
     return " ".join([*fields[:4], *(_RANGE_TO_SUNDAY.sub(r"\1-7", field) for field in fields[4:])])
 
@@ -66,9 +70,9 @@ def validate(cron: str) -> None:
 def reject_oversized_steps(cron: str) -> None:
     """Raise `InvalidRequest` if a step in a cron expression is larger than its field's range.
 
-    Such a step is misleading: `*/90` in the minute field would run every 60 minutes, not every 90. The
-    expression must otherwise be valid. Check only new expressions, because existing schedules with such a
-    step must keep running.
+    Such a step is misleading: `*/90` in the minute field would run every 60 minutes, not every 90. Call
+    `validate` first. Check only new expressions, because existing schedules with such a step must keep
+    running.
     """
     for field, (name, size, unit) in zip(normalized(cron).split(), _FIELDS, strict=True):
         if (step := _largest_step(field)) > size:

@@ -43,7 +43,9 @@ _KINDS = {
 def expected(
     error: Exception, model: type[Struct], *, of_text: bool = False, elsewhere: Collection[str] = ()
 ) -> tuple[str, str]:
-    """Return a readable message for a msgspec error, and the path of the field (empty if there is none).
+    """Turn a msgspec error into a readable message, and return the message and the field's path.
+
+    The path is empty if the error is not about one field.
 
     Args:
         error: The error that msgspec raised.
@@ -106,8 +108,8 @@ def _unknown_field(model: type[Struct], name: str, path: str, elsewhere: Collect
 
     The message suggests a similar name or lists the valid fields.
 
-    `name` and `path` were parsed from msgspec's error text, and an unusual field name can confuse that
-    parsing. If the model has no such `path`, neither value can be trusted, so both are omitted.
+    `name` and `path` come from msgspec's error text, so an unusual field name can garble them. If `path` does
+    not exist in the model, assume that this happened and report neither.
     """
     if not _structs_at(model, path):
         path = name = ""
@@ -156,7 +158,7 @@ def _options(model: type[Struct], path: str) -> list[str]:
 
 
 def _structs_at(model: type[Struct], path: str) -> list[type[Struct]]:
-    """Return the struct types at a path. A union has more than one."""
+    """Return the struct types that the field at `path` accepts. A union field can accept several."""
     return _structs(_kinds_at(model, path))
 
 

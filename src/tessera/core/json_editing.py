@@ -38,9 +38,9 @@ def edited(text: str, after: Any) -> str:
 
 
 def _edit_once(text: str, at: int, before: Any, after: Any) -> str:
-    """Add, remove or replace one value, and return the new text.
+    """Make one edit that brings `before` closer to `after`, and return the new text.
 
-    `before` is the JSON value at offset `at`. Repeated calls turn it into `after`.
+    `before` is the JSON value at offset `at`. The edit adds, removes or replaces one value inside it.
     """
     if not isinstance(before, dict | list) or type(before) is not type(after):
         return text[:at] + json.dumps(after, ensure_ascii=False) + text[_decode(text, at)[1] :]
@@ -96,7 +96,7 @@ def _space_before(text: str, at: int) -> int:
 
 
 def _parts(text: str, at: int) -> list[_Part]:
-    """Locate the members of the object, or the items of the array, that starts at offset `at`."""
+    """Locate each member or item of a JSON object or array. The object or array starts at offset `at`."""
     parts: list[_Part] = []
     is_object = text[at] == "{"
     at = _skip_space(text, at + 1)

@@ -71,8 +71,8 @@ def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = 
     """Decode a JSON request into `model`.
 
     Raises `InvalidRequest` if a field is invalid. The message gives the field's path, but never its value.
-    `elsewhere` names fields that belong in the URL path or a header, so that errors do not list them as body
-    fields.
+    Some messages list the valid fields. They leave out the fields in `elsewhere`, which belong in the URL
+    path or a header.
     """
     try:
         try:

@@ -1,6 +1,7 @@
 """Identifier patterns and the names of effect classes, scopes and event types.
 
-The database stores positions in `EFFECT_CLASSES` and `EVENT_TYPES`, so append to them and never reorder.
+The database stores an effect class or an event type as its index in `EFFECT_CLASSES` or `EVENT_TYPES`. Add
+new entries at the end, and never reorder them.
 """
 
 from typing import Final

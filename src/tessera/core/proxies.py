@@ -45,7 +45,7 @@ def proxy_for(url: str) -> str | None:
         usable = False
     if usable and proxy.startswith("socks") and find_spec("socksio") is None:
         raise InvalidRequest(
-            f"{_variable(name)} is a SOCKS proxy, which requires: pip install 'httpx[socks]'"
+            f"{_variable(name)} is a SOCKS proxy, but SOCKS support is missing: pip install 'httpx[socks]'"
         )
     if usable:
         return proxy
@@ -66,7 +66,10 @@ def is_loopback(host: str) -> bool:
 
 
 def _variable(name: str) -> str:
-    """Return the name of a scheme's proxy variable: lowercase if that is set, otherwise uppercase."""
+    """Return the name of the proxy variable for a URL scheme.
+
+    For `http`, this is `http_proxy` if that variable is set, and `HTTP_PROXY` otherwise.
+    """
     lower = f"{name}_proxy"
     return lower if lower in os.environ else lower.upper()
 

@@ -28,10 +28,10 @@ class OptionalText(Row, frozen=True):
 
 
 class Numbers(Row, frozen=True):
-    """A row that shows how far a store's counters and clock have advanced.
+    """The latest values of a store's counters and clock.
 
-    `highest` is the largest number that the store has issued as an event number, fencing token, result
-    number, feed cursor or epoch. The other fields describe the store's latest timestamp and latest event.
+    A store issues event numbers, fencing tokens, result numbers, feed cursors and epochs. `highest` is the
+    largest of them all. The other fields describe the store's latest timestamp and latest event.
     """
 
     highest: int

@@ -1,4 +1,4 @@
-"""Injectable clock, randomness and crash points. Other modules get time and random values from here."""
+"""The clock, randomness and simulated crashes. Other modules get them here, so tests can replace them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ class Runtime:
 
 
 def real_runtime() -> Runtime:
-    """Return the production runtime, which crashes at the point named in TESSERA_CRASH_AT if that is set."""
+    """Return the runtime that uses the real clock and real randomness.
+
+    To test recovery, set TESSERA_CRASH_AT to the name of a crash point. The process exits when it gets there.
+    """
     at = os.environ.get("TESSERA_CRASH_AT")
     return Runtime(
         now_us=lambda: time.time_ns() // 1_000,

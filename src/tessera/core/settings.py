@@ -47,10 +47,11 @@ class Settings(Struct, frozen=True):
 
 
 class LogSettings(Struct, frozen=True):
-    """Settings for the ordered log that decides which worker gets a task in a lite claim.
+    """Settings for the log that orders lite claims.
 
-    A lite claim is a claim that third parties can verify by reading this log. The log is kept in the store or
-    on a Hedera network. Hedera requires an account, a key and a mirror node.
+    In a lite claim, each agent that wants a task writes a message to a log. The order of the messages decides
+    who gets the task, so third parties can verify the result. The log is kept in the store or on a Hedera
+    network. Hedera requires an account, a key and a mirror node.
     """
 
     lite_log: Literal["local", "hedera"] = "local"
@@ -81,7 +82,7 @@ def from_environ(environ: Mapping[str, str], **overrides: Any) -> Settings:
 
 
 def log_from_environ(environ: Mapping[str, str]) -> LogSettings:
-    """Read the settings for the lite claim log from the environment."""
+    """Read `LogSettings` from the environment."""
     return _read(LogSettings, environ, {})
 
 

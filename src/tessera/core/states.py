@@ -4,9 +4,11 @@
 Attempting a transition that is not in the table is a bug in the caller. `docs/states.md` is generated from
 the tables.
 
-Two transitions are easy to overlook. First, a ready task is dead-lettered instead of leased if its stored
-brief (its input) no longer matches the brief's hash. Second, a child or dependency can be requeued while a
-task is parked for human input. When that task is resumed, it keeps waiting instead of becoming ready.
+Two transitions are easy to overlook:
+
+- Ready to dead. A claim finds that the task's stored input (its brief) no longer matches its hash.
+- Waiting to waiting. A task is parked for human input, and meanwhile one of its children or dependencies is
+  requeued. When the input arrives, the task must still wait for the requeued task.
 """
 
 from typing import Final

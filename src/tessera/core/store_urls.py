@@ -47,7 +47,7 @@ def file_of(url: Where | None) -> str:
         )
     if is_database(resolve_store_url(url)):
         raise InvalidRequest(
-            "this operation needs a SQLite store: for PostgreSQL, use pg_dump and pg_restore, "
+            "this operation needs a SQLite store: to copy a PostgreSQL store, use pg_dump and pg_restore, "
             "then run `tessera new-epoch`"
         )
     if is_d1(resolve_store_url(url)):
@@ -58,8 +58,9 @@ def file_of(url: Where | None) -> str:
 def path_of(url: str) -> str:
     """Return the absolute path of a SQLite store, with symbolic links resolved.
 
-    SQLite keeps its auxiliary files next to the real file, and the process may change its working directory
-    later. Raises `InvalidRequest` if the URL does not name a file.
+    The path is absolute because the process may change its working directory later. Links are resolved
+    because SQLite keeps its auxiliary files next to the real file. Raises `InvalidRequest` if the URL does
+    not name a file.
     """
     path = _file_path(url)
     if path == ":memory:" or "\0" in path:

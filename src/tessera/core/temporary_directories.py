@@ -1,8 +1,8 @@
 """Temporary directories that can be cleaned up even if the process that created them was killed.
 
-A process locks its directory, and the kernel releases the lock when the process exits. Any directory that can
-be locked is therefore abandoned. A new directory gets its final name only after it has been locked, so that
-it is never mistaken for an abandoned directory.
+A process locks its directory, and the kernel releases the lock when the process exits. So a directory without
+a lock is abandoned. A new directory is locked before it gets its final name, so that it never looks
+abandoned.
 """
 
 from __future__ import annotations

@@ -8,10 +8,10 @@ from tessera.core.errors import InvalidRequest
 
 
 def decode_slice(data: bytes, length: int, first: int) -> str:
-    """Decode the complete UTF-8 characters in the first `length` bytes of `data`.
+    """Decode the first `length` bytes of `data` as UTF-8, dropping an incomplete character at the end.
 
-    If the first character is longer than `length` bytes, it is returned anyway. `first` is the byte offset of
-    `data` within the whole text.
+    The result includes the first character even if `length` is too small for it. `first` is the byte offset
+    of `data` within the whole text.
     """
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(data[:length])

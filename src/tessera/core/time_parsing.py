@@ -50,13 +50,13 @@ def seconds(text: str) -> float:
 
 
 def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False) -> int:
-    """Parse a point in time into milliseconds since 1970.
+    """Parse a point in time into milliseconds since 1970. Raises `ValueError` if the text is invalid.
 
     A date without a time means midnight. A time without a UTC offset is local time. A duration counts back
     from now, so `2h` means two hours ago. A bare number is a Unix time in seconds or milliseconds.
 
-    Raises `ValueError` for anything else. A Unix time before 1973 or after 9999 is rejected too, because the
-    user probably meant a duration or a date. With `any_integer`, such a time is accepted if it is an integer.
+    A bare number must fall in the years 1973 to 9999, because otherwise the user probably meant a duration or
+    a date. Set `any_integer` to accept integers outside that range.
     """
     text = text.strip()
     if _NUMBER.fullmatch(text) and not _COMPACT_DATE.fullmatch(text):
@@ -82,9 +82,13 @@ def _unix_time(text: str, now_ms: int, *, any_integer: bool) -> int:
     found = number if number >= _MILLISECONDS_FROM else number * 1_000
     if _COMPACT_TIME.fullmatch(text) and abs(found - now_ms) > _YEAR_MS:
         time = ":".join((text[8:10], text[10:12] or "00", text[12:])).rstrip(":")
-        raise ValueError(f"ambiguous: for a date and time, write '{text[:4]}-{text[4:6]}-{text[6:8]} {time}'")
+        raise ValueError(
+            f"ambiguous number: if it is a date and time, write '{text[:4]}-{text[4:6]}-{text[6:8]} {time}'"
+        )
     if found == 0 or _MILLISECONDS_FROM <= found < _YEAR_10000_MS or (any_integer and text.isdigit()):
         return int(found)
     if 0 < found < _MILLISECONDS_FROM:
-        raise ValueError(f"ambiguous: for a time ago, add a unit ({text}s), or write a date (2026-12-24)")
+        raise ValueError(
+            f"ambiguous number: add a unit ({text}s means {text} seconds ago), or write a date (2026-12-24)"
+        )
     raise ValueError(f"not a valid time: expected {INSTANTS} in seconds or milliseconds")

@@ -41,8 +41,8 @@ def of_span(span: Any) -> str | None:
 def well_formed(traceparent: str | None) -> str | None:
     """Normalize an incoming `traceparent`, or return None if it is malformed or all zeros.
 
-    A bad trace header must not fail the request. Later versions of the format are reduced to the four fields
-    of version 00.
+    A bad trace header must not fail the request. A header in a newer format is converted to version 00, and
+    its extra fields are dropped.
     """
     found = _TRACEPARENT.match(traceparent or "")
     if found is None or found["version"] == "ff" or (found["version"] == "00" and found["more"]):

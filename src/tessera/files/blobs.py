@@ -45,7 +45,7 @@ class BlobStatus(Struct, frozen=True):
 
 
 def stage_chunk(tx: Transaction, runtime: Runtime, caller: Caller, request: Chunk) -> str:
-    """Store one chunk of an upload, invisible to readers, and return the upload's id.
+    """Store one chunk of an upload, and return the upload's id. Readers cannot see the chunk yet.
 
     Raises `Unavailable` if the earlier chunks have expired and been deleted.
     """

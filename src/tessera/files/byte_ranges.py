@@ -52,7 +52,7 @@ def header_for(start: int | None, stop: int | None) -> str | None:
     if start < 0 and stop is None:
         return f"bytes={start}"
     if start < 0 or (stop is not None and stop <= start):
-        raise ValueError("stop must be greater than start, and cannot be used with a negative start")
+        raise ValueError("stop must be greater than start; if start is negative, omit stop")
     return f"bytes={start}-" if stop is None else f"bytes={start}-{stop - 1}"
 
 

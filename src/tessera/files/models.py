@@ -17,8 +17,8 @@ OCTETS = names.OCTETS
 class PutBlob(Model, frozen=True):
     """A request to store a blob. The content is sent separately.
 
-    Set `for_object` if the blob is the content of an object that is being imported. The retention policy then
-    deletes the blob once no object version uses it.
+    An import sets `for_object` when the blob holds an object's content. The retention policy then deletes the
+    blob once no version of any object uses it.
     """
 
     for_object: bool = False

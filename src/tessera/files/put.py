@@ -99,7 +99,7 @@ class _Upload:
         return sha256 or self._digest.hexdigest()
 
     def staged(self, sha256: str, damaged: str | None) -> Staged:
-        """Return a description of the uploaded chunks, for the step that publishes them as a blob."""
+        """Describe the finished upload, so that the next step can publish it as a blob."""
         return Staged(sha256, self._size, self._chunks, self.name, damaged)
 
     def _stage_chunk(self, piece: bytes, *, hashed: bool) -> Operation[None]:

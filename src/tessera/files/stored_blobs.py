@@ -108,13 +108,13 @@ def prepare(tx: Transaction, staged: Staged) -> Publication:
 
 
 def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_alone: bool) -> None:
-    """Publish staged content as a blob.
+    """Turn uploaded chunks into a blob that readers can see.
 
-    `stands_alone` is True for a blob that is stored on its own, and False for the content of an object
-    version.
+    `stands_alone` is True if the caller stores a plain blob. It is False if the blob holds an object's
+    content.
 
-    If the blob already exists, the redundant upload is marked as expired, and `sweep` deletes it later. If
-    the existing blob is damaged, the upload replaces it, and `sweep` deletes the damaged chunks instead.
+    If an intact copy already exists, the upload is marked as expired, and `sweep` deletes it later. If the
+    existing copy is damaged, the upload replaces it, and `sweep` deletes the damaged chunks instead.
     """
     staged, blob = prepared.staged, prepared.known
     if blob is None:
@@ -142,8 +142,8 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
 def sweep(tx: Transaction, runtime: Runtime) -> int:
     """Delete a few chunks of an expired upload.
 
-    The reaper runs this as background maintenance. The return value is the number of tasks reaped, which is
-    always 0 here.
+    This runs as a background maintenance step. Such steps return the number of tasks that they handled, so
+    this one always returns 0.
     """
     upload: UploadRow | None = tx.one("upload_left_behind", now=tx.now)
     if upload is None:

@@ -37,5 +37,5 @@ def _read(file: BinaryIO) -> bytes:
     """Read the next chunk of a file. Rejects text files, and non-blocking files that have no data yet."""
     piece: object = file.read(CHUNK_BYTES_MAX)
     if not isinstance(piece, bytes):
-        raise InvalidRequest("body: reading the file did not return bytes: open it in blocking binary mode")
+        raise InvalidRequest("body: the file did not return bytes: open it in binary mode, with blocking I/O")
     return piece

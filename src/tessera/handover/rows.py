@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class OverviewRow(Row, frozen=True):
-    """The progress, last note, open question and last worker for a task's summary."""
+    """Extra details for a task's summary: its progress, last note, open question and last worker."""
 
     serial: int
     fencing_token: int | None

@@ -63,11 +63,12 @@ class ExportMethods:
             finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
                 that call while the response's `left` is True.
             queues: The queues that `finish` applies to. Defaults to all.
-            conflicts: The `conflicts` returned by earlier calls.
+            conflicts: The `conflicts` returned by earlier calls: names that the store already uses for
+                different data.
 
         Returns:
-            The numbers of `imported` and already `known` entries, and the reason for each skipped entry in
-            `passed_over`.
+            A summary. `imported` counts the new entries, and `known` counts those that the store already had.
+            `passed_over` gives the reason for each skipped entry.
         """
         optional = {} if queues is None else {"queues": list(queues)}  # an older service rejects these fields
         if conflicting := list(conflicts):

@@ -37,8 +37,8 @@ def with_values(response: Any) -> Any:
 def _nested(model: type) -> tuple[str, ...]:
     """Return the names of a model's fields that may contain JSON documents.
 
-    Type annotations are compared as strings rather than evaluated. Evaluating them would take longer than the
-    request that a CLI command makes.
+    This compares type annotations as strings. Evaluating them would take longer than a CLI command's whole
+    request.
     """
     if not issubclass(model, models.Model):
         return ()

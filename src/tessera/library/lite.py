@@ -51,7 +51,7 @@ class LiteMethods:
             topic_id: The log topic that receives the role's claims. Defaults to a new topic in the store's
                 own log. A role's topic cannot be changed later.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: The accounts whose messages in the topic are valid.
+            accounts: The accounts to trust. Messages that other accounts post to the topic are ignored.
 
         Returns:
             The role.
@@ -294,7 +294,7 @@ class LiteMethods:
     def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of messages from the log topic that receives a role's claims.
+        """Read one page of a role's claim log (its topic).
 
         The messages have the format that a Hedera mirror node returns.
 
@@ -315,7 +315,7 @@ class LiteMethods:
         )
 
     def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret that is used to conceal a workspace's ids in the log of lite claims.
+        """Get the secret that hides a workspace's ids from people who read the claim log.
 
         Args:
             workspace_id: The workspace's id.

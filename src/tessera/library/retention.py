@@ -82,15 +82,15 @@ class RetentionMethods:
                 return removed
 
     def removed_task(self, task_id: str, size: int | None = None) -> models.RemovedTaskView:
-        """Get the receipts of a task that retention has removed, with a proof for each.
+        """Get the receipts of a task that was deleted when its retention period ended.
 
-        The receipts of removed tasks are kept in a Merkle tree whose root hash is signed. A proof shows that
-        its receipt is in that tree.
+        The receipts of deleted tasks are kept in a Merkle tree with a signed root hash. Each receipt comes
+        with a proof that it is in that tree.
 
         Args:
             task_id: The removed task's id.
-            size: Build the proofs for an earlier root: the one signed when the tree held this many receipts.
-                Defaults to the current root.
+            size: Build the proofs for the tree as it was when it held this many receipts. Defaults to the
+                current tree.
 
         Returns:
             The receipts with their inclusion proofs, the signed root and the public key.

@@ -415,15 +415,17 @@ class Tessera(
         return self._call("cancel", task_id=task_id, reason=reason)
 
     def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
-        """Retry a dead task by creating a successor: a new task that replaces the dead one in its workflow.
+        """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
-        A warning is logged for each parent or dependent task that no longer waits for the result. A warning
-        is also logged if a child or dependency of the successor has failed too. Requires admin permission.
+        Logs a warning if a parent or dependent task has stopped waiting for the result. Also logs one if the
+        successor has a failed child or dependency. Requires admin permission.
 
         Args:
             task_id: The dead task's id.
-            downstream: Also requeue the parent and dependent tasks that died for lack of this task's result.
-            from_scratch: Start the successor without the dead task's children, resume inputs and checkpoint.
+            downstream: Also requeue the parent and dependent tasks that died because this task gave no
+                result.
+            from_scratch: Restart from the beginning. The successor does not inherit the dead task's
+                checkpoint, its children, or the inputs that it was resumed with.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -790,8 +792,8 @@ class Tessera(
         Args:
             task_id: The parked task's id.
             input: Any JSON value.
-            park: The task's `parks` value (how often it has been parked) at the time you read the question.
-                Pass this to avoid answering a later question by mistake.
+            park: The value of `task.parks` when you read the question. It counts how often the task has
+                been parked, so passing it keeps you from answering a later question by mistake.
 
         Returns:
             The resumed task.
@@ -924,7 +926,7 @@ class Tessera(
         return self._call("update_job", job_id=job_id, status=status, usage=usage, cost_usd=cost_usd)
 
     def jobs(self, task_id: str | None = None, *, limit: int = 100, after: str | None = None) -> models.Jobs:
-        """List one page of model jobs, oldest first.
+        """List one page of model jobs (recorded LLM calls), oldest first.
 
         Args:
             task_id: Only this task's jobs.

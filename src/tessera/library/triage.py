@@ -38,8 +38,7 @@ class TriageMethods:
                 state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
                 kind: Only tasks of this kind.
                 effect_class: Only tasks of this effect class.
-                worker: Only tasks that this worker has leased now, or whose last result this worker
-                    submitted.
+                worker: Only tasks that this worker holds now, or for which it submitted the last result.
                 error: Text that the last error contains, ignoring case.
                 text: Words that occur in the brief, output, error or notes.
                 cause: The `cause` of a group returned by `failures`.
@@ -284,16 +283,17 @@ class TriageMethods:
     def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        If the change requeued tasks, the new tasks are cancelled, unless they have been claimed. If it
-        cancelled tasks, they are requeued. Dismissals and edits are reverted. The undo uses several
+        Tasks that the change created by requeuing are cancelled, unless a worker has claimed them. Tasks that
+        the change cancelled are requeued. Dismissals and edits are reverted. The undo uses several
         transactions.
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored` (edits reverted)
-            tasks, and the reason for each skipped task in `passed_over`.
+            The tasks that the undo `cancelled` or `requeued`. `recalled` lists the tasks that are no longer
+            dismissed, and `restored` lists those whose edits were reverted. `passed_over` gives the reason
+            for each skipped task.
         """
         done = self.change(change_id)
         cancellation = self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)
@@ -318,7 +318,7 @@ class TriageMethods:
         """List the workers that hold a lease now, and the workers whose lease expired within the last hour.
 
         Returns:
-            The workers, sorted by name, each with its leased tasks and the time at which each was claimed.
+            The workers, sorted by name. Each lists the tasks that it holds and when it claimed them.
         """
         page = self.workers_page()
         found = page.workers

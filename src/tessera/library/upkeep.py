@@ -23,12 +23,12 @@ class Keeper(Protocol):
         """Write a verified copy of the store."""
 
     def make_topic(self) -> models.MadeTopic:
-        """Create a Hedera topic, a message log that puts the lite claims for one role in order."""
+        """Create a Hedera topic: a log whose message order decides which agent gets a role's task."""
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> models.TopicsVerified:
-        """Replay each topic (a log of lite claims) from the start, and compare it with the stored claims."""
+        """Replay each log (topic) from the start, and check that the stored lite claims agree with it."""
 
     def new_epoch(self) -> models.Epoch:
         """Invalidate all outstanding leases and fencing tokens."""
@@ -132,32 +132,33 @@ class MaintenanceMethods:
     def import_lines(
         self, lines: Iterable[Mapping[str, Any]], *, tell: Callable[[int], None] = lambda lines: None
     ) -> models.Imported:
-        """Import an export, preserving ids, receipts and idempotency keys. Requires admin permission.
+        """Load the lines of an export into this store. Requires admin permission.
 
-        Existing data is left unchanged, so an interrupted import can simply be run again. The imported
-        queues' tasks cannot be claimed until the import has finished.
+        Ids, receipts and idempotency keys are preserved. Existing data is left unchanged, so you can run an
+        interrupted import again. Workers cannot claim tasks from the imported queues until the import has
+        finished.
 
         Args:
             lines: The lines produced by `export`.
             tell: A progress callback that receives the number of lines processed.
 
         Returns:
-            The numbers of `imported` and already `known` entries. The import is complete only if
-            `passed_over` is empty.
+            A summary. `imported` counts the new entries, and `known` counts those that the store already had.
+            The import is complete only if `passed_over` (the skipped entries) is empty.
         """
         from tessera.upkeep.import_lines import imported
 
         return imported(self, lines, tell)
 
     def make_topic(self) -> str:
-        """Create a Hedera topic, a message log that puts the lite claims for one role in order.
+        """Create a Hedera topic: a log whose message order decides which agent gets a role's task.
 
         Returns:
             The topic's id, to pass to `define_role`.
 
         Raises:
-            InvalidRequest: The store is a remote service, or it uses its own log instead of Hedera. The
-                store's own log creates topics automatically.
+            InvalidRequest: The store is a remote service, or it uses its built-in log instead of Hedera. The
+                built-in log creates topics automatically.
             ScopeDenied: The store was opened with an API key.
         """
         return self._keeper().make_topic().topic_id

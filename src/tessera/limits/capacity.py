@@ -42,17 +42,17 @@ class Hold(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The name of what the blocked task groups wait for, as stored in their `held` column.
+        """The value for the `held` column of the blocked task groups. It names what they wait for.
 
-        Groups that need shared use of `db` wait for `db`. Groups that need any other use, or that wait behind
-        a reservation, join a waiting list named `resource*mark`, such as `db*!`. A waiting list is kept in
-        claim order.
+        A group that only needs to share `db` gets the key `db`. Every other group joins a waiting list, and
+        so does any group that a reservation blocks. A list's key is `resource*mark`, such as `db*!`. Each
+        list is kept in claim order.
         """
         return self.resource if self.mark == TOGETHER and not self.after else f"{self.resource}*{self.mark}"
 
     @property
     def needle(self) -> str:
-        """The text that a query looks for in the `uses` column to find the blocked tasks, such as `,"+db"`.
+        """The search text that finds the blocked tasks in the `uses` column, such as `,"+db"`.
 
         The text starts with a comma. The query replaces the column's opening `[` with a comma, so that the
         first entry can match too.
@@ -105,8 +105,8 @@ class Capacity:
     def free(self, groups: Sequence[Group]) -> list[Group]:
         """Return the task groups whose first task may start. Call `read` on the groups first.
 
-        If one resource blocks many of the groups, add that block to `skipped`, so that later queries filter
-        such groups out.
+        If one `Hold` blocks many groups, add it to `skipped`. Later queries then leave out the groups that it
+        blocks.
         """
         holds = [self.hold(group) for group in groups]
         blocking = Counter(hold for hold in holds if hold is not None)
@@ -147,8 +147,8 @@ class Capacity:
     ) -> int:
         """Return the earliest time at which all of `targets` allow a task to start, or 0 for now.
 
-        A target is the queue, a kind or a resource. `tried` holds simulated usage for some targets, and takes
-        precedence over their real usage.
+        A target is the queue, a kind or a resource. To ask what would happen if more tasks started, pass
+        simulated usage in `tried`. Targets that are missing from `tried` use their real usage.
         """
         latest = 0
         for mark, target in targets:
@@ -181,18 +181,20 @@ class Capacity:
     def _hold(self, name: str, mark: str, until: int, after: str = "") -> Hold:
         """Build the `Hold` that makes tasks wait for the resource `name`.
 
-        The resource can be a parent, such as `src` for `src/api`. A lock on `src` blocks both the tasks that
-        lock `src/api` (`INSIDE`) and the tasks that share it (`USED_INSIDE`), so they all wait in the
-        `USED_INSIDE` list. A pause on `src` blocks only the tasks that lock `src/api`, so the mark stays
-        `INSIDE`.
+        The mark needs care when `name` is a parent, such as `src` for `src/api`:
+
+        - If `src` is locked, no task can use `src/api` in any way. All of them wait under the mark
+          `USED_INSIDE`.
+        - If `src` is paused, only the tasks that lock `src/api` must wait. They keep the mark `INSIDE`.
         """
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:
-        """Return True if a text search for `hold.needle` finds only task groups that are really blocked.
+        """Return True if a query can safely skip every task group that contains the text `hold.needle`.
 
-        The search finds too much when the mark is `INSIDE`. For example, a pause on `src` blocks tasks that
-        lock `src/api` but not tasks that share it. Both have `/src` in their `uses` column.
+        This is unsafe for the mark `INSIDE`, because the text also matches groups that may start. For
+        example, a pause on `src` blocks a task that locks `src/api`, but not a task that shares it. Yet both
+        tasks have `/src` in their `uses` column.
         """
         return hold.mark != INSIDE
 

@@ -97,7 +97,9 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     if request.kind is not None:
         grants.require_task_access(caller, queue.name, request.kind)
     elif caller.kinds is not None and request.resource is None:
-        raise Forbidden("the API key is restricted to some kinds and cannot pause the queue: specify a kind")
+        raise Forbidden(
+            "the API key covers only some task kinds, so it cannot pause the whole queue: specify a kind"
+        )
     check_pause_length(caller, request.seconds)
     if not request.seconds:
         grants.require_admin(caller)
@@ -123,8 +125,8 @@ def check_pause_length(caller: Caller, seconds: float) -> None:
 def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
     """Choose what to pause when a worker releases a task and asks for a pause.
 
-    The choice is `resource` if given, otherwise the task's shared resources, or the task's kind if it has
-    none. Return (kind, resource) pairs in which the unused half is an empty string.
+    Pause `resource` if it is given. Otherwise pause the task's shared resources. If the task has none, pause
+    its kind. Each target is returned as `("", resource)` or `(kind, "")`.
     """
     shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
     return [("", name) for name in shared] or [(task.kind, "")]
@@ -239,7 +241,9 @@ def _used(tx: Transaction, rules: Rules, row: LimitStateRow) -> InUse:
 def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     queue = tasks.accessible_queue(tx, caller, name)
     if queue.workspace_id is not None:
-        raise Forbidden("limits do not apply to workspace queues, whose tasks are assigned by claim-next")
+        raise Forbidden(
+            "this queue belongs to a workspace, so limits do not apply: agents get its tasks with claim-next"
+        )
     return queue
 
 

@@ -1,10 +1,10 @@
 """Prevent starvation of tasks that need an exclusive lock.
 
-Every ready task has a request for each lock that it needs. A task does not start if it conflicts with a
-request from a task that comes earlier in claim order.
+A ready task reserves each lock that it needs by storing a *lock request*. Tasks that come later in claim
+order cannot start if they would conflict with that lock.
 
 A request is active only while two conditions hold: the requesting task is not paused, and some worker is
-claiming tasks of that kind and effect class. A task that no worker accepts therefore reserves nothing.
+claiming tasks of that kind and effect class. So a task that no worker accepts reserves nothing.
 
 Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
 """
@@ -70,9 +70,9 @@ def rank(task: TaskRow) -> str:
 
 
 def priority_rank(priority: int) -> str:
-    """Return the first part of a `rank` string, which encodes the priority.
+    """Encode a priority as the prefix of a `rank` string.
 
-    Higher priorities sort first, so any rank that is less than this string has a higher priority.
+    Higher priorities sort first. So if a rank sorts before this prefix, its task has a higher priority.
     """
     return f"{PRIORITY_MAX - priority:04}"
 
@@ -99,10 +99,9 @@ class Reservations:
         self._first: dict[str, str] = {}  # by marked resource
 
     def note_claim(self, lanes: Collection[int]) -> None:
-        """Record that a worker is claiming tasks from these lanes.
+        """Record that a worker is claiming tasks from these lanes, which activates their lock requests.
 
-        The lock requests of those tasks become active. A lane is one combination of queue, kind and effect
-        class.
+        A lane is one combination of queue, kind and effect class.
         """
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
@@ -120,10 +119,10 @@ class Reservations:
             self._read(sorted(wanted - self._first.keys()))
 
     def first(self, mark: str, name: str) -> str:
-        """Return the `rank` of the earliest lock request that would block a task from using resource `name`.
+        """Find the first lock request that blocks the use of resource `name`, and return its `rank`.
 
-        Return `LAST` if there is none. `mark` says how the task uses the resource. Call `read` with the same
-        mark and name first.
+        Return `LAST` if there is none. `mark` says how a task wants to use the resource, such as shared or
+        locked. Call `read` with the same mark and name first.
         """
         return (
             min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
@@ -149,7 +148,7 @@ class Reservations:
 
 
 def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
-    """Add lock requests for claimable tasks whose rows are already written."""
+    """Add a lock request for each lock that these claimable tasks need. Save the tasks first."""
     requests = [(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]
     for part in in_parts(requests):
         tx.write("add_lock_requests", requests=part)
@@ -162,9 +161,9 @@ def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
 
 
 def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
-    """Remove the lock requests of ready tasks that are ending or being edited.
+    """Remove the lock requests of ready tasks, because the tasks are about to end or be edited.
 
-    Claims will again consider the tasks that these requests were blocking.
+    Other tasks that waited behind these requests become visible to claims again.
     """
     locked: dict[int, set[str]] = {}
     for task in tasks:
@@ -183,9 +182,10 @@ def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
 
 
 def recheck(tx: Transaction, queue: int) -> None:
-    """Make the next claim reconsider every task in the queue that is waiting for a lock.
+    """Make the next claim check all of the queue's tasks that are waiting for a lock.
 
-    Call this when a lock request may have become inactive, because it would then no longer block other tasks.
+    Call this when a lock request may have become inactive. The tasks that it blocked may now be able to
+    start.
     """
     tx.save_any("recheck_lines", [Moment(queue, tx.now)])
     tx.alarm(queue, tx.now)

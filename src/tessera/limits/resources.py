@@ -1,8 +1,11 @@
 """Encode and decode the resources in a task's `uses` column.
 
-Each name is prefixed with a *mark*, one character that says how the task uses the resource: `+` for shared
-use, `!` for an exclusive lock, or `/` for an ancestor of a resource that the task uses. For example, a task
-that uses `path:src/api` also lists `/path:src`. This entry lets a lock on `path:src` block the task.
+Each name starts with a *mark*, one character that says how the task uses the resource:
+
+- `+db`: the task shares `db` with other tasks.
+- `!db`: the task needs an exclusive lock on `db`.
+- `/path:src`: the task uses something inside `path:src`, such as `path:src/api`. This entry lets a lock on
+  `path:src` block the task.
 """
 
 from __future__ import annotations
@@ -66,5 +69,5 @@ def _normalized(name: str) -> str:
 
 
 def _ancestors(name: str) -> set[str]:
-    """Return a resource's ancestors: every prefix of its name that ends before a slash."""
+    """Return a resource's ancestors. For example, `a/b/c` has the ancestors `a` and `a/b`."""
     return {_normalized(name[:place]) for place, char in enumerate(name) if char == "/" and place} - {name}

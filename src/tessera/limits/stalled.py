@@ -28,8 +28,8 @@ ACTIVITY: Final = frozenset(
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
     """Return the time at which a queue became idle, or None if no task is claimable.
 
-    A queue is idle while a task is claimable and no worker sends a heartbeat. Being idle for long enough
-    makes a queue stalled, unless it had a recent `ACTIVITY` event, such as a claim.
+    A queue is idle while a task is claimable and no worker sends a heartbeat. The queue counts as stalled if
+    it stays idle for long enough and has no recent `ACTIVITY` event, such as a claim.
     """
     since = _claimable_since(tx, queue, health)
     return None if since is None else max(since, _last_heartbeat(tx, queue, health))

@@ -4,8 +4,8 @@ Tasks that use resources are read in groups of similar tasks (see `task_groups.p
 *closed*, which means that claims skip it. It is *reopened* when it may be able to start again.
 
 A closed group's `held` column says what the group is waiting for. The value is either a resource, such as
-`db`, or a resource and a mark, such as `db*!` (see `resources.py`). The second form names a waiting list, or
-*waiting list*, which keeps the groups that wait for a lock in claim order.
+`db`, or a *waiting list*, such as `db*!`. A waiting list keeps its groups in claim order. The last character
+of its name is a mark that says how the groups use the resource (see `resources.py`).
 
 Why: docs/decisions/limits.md
 """
@@ -42,8 +42,9 @@ _SCANS_MAX: Final = 3  # scans to fill a batch, once at least one task is found
 class GroupUpdate(Struct, frozen=True):
     """The changes that a claim makes to a task group.
 
-    `turn` is the time at which the claim took a task from the group, or None if it took none. `held` names
-    the resource or waiting list that now blocks the group, or is None if nothing does.
+    Attributes:
+        turn: When the claim took a task from the group. None if it took no task.
+        held: The resource or waiting list that the group now waits for. None if the group is not blocked.
     """
 
     task_group: int
@@ -52,7 +53,7 @@ class GroupUpdate(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True):
-    """A task that may start, and the changes in resource usage to save when it starts."""
+    """A task that may start, with the updates to save when it does."""
 
     task: TaskRow
     group: GroupUpdate | None = None  # None if the task uses no resources
@@ -116,8 +117,8 @@ class Scan(Struct, frozen=True):
         tasks: The tasks found, in claim order.
         depth: The maximum number of task groups that the search could return.
         whole: True if the search saw every group.
-        cut: For each group that may have unread tasks, the last task that was read.
-        floor: The highest priority that an unread task can have, unless its group appears in `cut`.
+        cut: The last task read from each group where the search stopped early.
+        floor: A priority that no unread task exceeds. Only the groups in `cut` can have higher ones.
     """
 
     tasks: list[TaskRow]
@@ -165,7 +166,7 @@ class Closing(Struct, frozen=True):
 
 
 class StartableTasks:
-    """Finds the tasks that may start in one queue that has limits or locks.
+    """A search for the tasks that may start now. It covers one queue that has limits or locks.
 
     Tasks that were claimed earlier in this transaction count as started.
     """
@@ -184,10 +185,10 @@ class StartableTasks:
         self._first_held: dict[str, str] = {}
 
     def first(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
-        """Return up to `limit` tasks that may all start concurrently, excluding the tasks in `taken`.
+        """Return up to `limit` tasks that can all start together. Leave out the tasks in `taken`.
 
-        Similar claims in one transaction share a search. `wanted` is the number of tasks that they need in
-        total.
+        Claims in one transaction share a search if they have the same `filters`. `wanted` is the total number
+        of tasks that those claims ask for.
         """
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
@@ -219,7 +220,7 @@ class StartableTasks:
         return min((at for at in instants if 0 < at < NEVER_US), default=None)
 
     def waits_for_leases(self) -> bool:
-        """Return True if ready tasks may be waiting for a lease to end."""
+        """Return True if a ready task may be blocked until some running task's lease ends."""
         capacity = self._capacity
         if any(
             capacity.opens_at([(TOGETHER, target)]) == NEVER_US for target in capacity.usages if not target[1]
@@ -263,8 +264,8 @@ class StartableTasks:
     def _close(self) -> None:
         """Update the task groups that this transaction has read.
 
-        A group that supplied a task moves to the end of the round-robin order. A group that is empty or
-        blocked is hidden from later claims.
+        If a claim took a task from a group, that group moves to the end of the round-robin order. Empty and
+        blocked groups are hidden from later claims.
         """
         marks, lined_up = [], []
         for number, group in sorted(self._groups.items()):
@@ -285,10 +286,10 @@ class StartableTasks:
             self._tx.save_any("line_up_group", lined_up)
 
     def _next_held(self) -> Iterator[Reopening]:
-        """Yield updates that let claims see the next waiting task groups.
+        """Yield the updates that reopen the next waiting task groups, so that claims can see them.
 
-        A resource has its `more` flag set when groups may still be waiting for it. This checks only those
-        resources, and clears the flag if no waiting group can proceed.
+        Check only the resources whose `more` flag is set. The flag means that groups may still be waiting for
+        the resource. Clear it if none of them can proceed.
         """
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
@@ -298,10 +299,11 @@ class StartableTasks:
                 yield from admitted
 
     def _scan(self, filters: Filters, depth: int, needed: int) -> Scan:
-        """Read the next candidates for a claim: up to `depth` ungrouped tasks and `depth` unblocked groups.
+        """Read the next tasks that a claim could take.
 
-        A task is ungrouped if it uses no resources. Normally this reads one task from each group. It reads up
-        to `needed` tasks from a group if the claim may take several from it.
+        Read up to `depth` tasks that use no resources. Then read tasks from up to `depth` unblocked groups.
+        One task per group is usually enough. If the claim may take several tasks from a group, read up to
+        `needed`.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -352,10 +354,10 @@ class StartableTasks:
             limit *= 4
 
     def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
-        """Return the task groups, except those whose resources another transaction is updating.
+        """Drop the task groups that need a busy resource, and return the rest.
 
-        This loads and locks the usage row of each resource. A resource is busy if another transaction has
-        already locked its row.
+        A resource is busy if another transaction has locked its usage row. This method loads and locks the
+        rows of all other resources that the groups need.
         """
         usages, queue = self._capacity.usages, self._queue.queue
         names = self._capacity.read(groups)
@@ -391,10 +393,10 @@ class StartableTasks:
         return first
 
     def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Yield a `Hold` for each way in which a task could use the resource right now.
+        """Yield a `Hold` for each kind of wait that the resource no longer requires.
 
-        For example, if the resource has room for shared use, this yields the `Hold` for shared use. Callers
-        use each `Hold.key` to find the task groups that may stop waiting.
+        For example, if another task can now share the resource, yield the `Hold` of the tasks that wait to
+        share it. Callers use `Hold.key` to find those tasks' groups.
         """
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
@@ -406,9 +408,9 @@ class StartableTasks:
     def _admitted(
         self, name: str, usage: Usage, first: dict[str, str], lanes: str | None
     ) -> Iterator[Reopening]:
-        """Yield the updates that make a resource's waiting task groups visible to claims again.
+        """Yield the updates that reopen the task groups that wait for the resource `name`.
 
-        Groups keep waiting if the resource's current usage or an earlier lock request still blocks them.
+        A group stays closed if the resource is still unavailable, or if an earlier task has reserved it.
         """
         for hold in self._lifted_holds(name, usage):
             if hold.key in first:
@@ -422,10 +424,10 @@ class StartableTasks:
         return self._tx.one("lanes_matching", queue=self._queue.queue, kinds=kinds, effects=effects).value
 
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
-        """Return a JSON array of the lanes that a claim may search, and whether that is every lane.
+        """Return the lanes that a claim may search, as a JSON array, and a flag.
 
-        A lane is one combination of queue, kind and effect class. A lane is excluded if it does not match
-        `filters`, or if its kind is paused or at its limit.
+        The flag is True if no lane was excluded. A lane is one combination of queue, kind and effect class. A
+        lane is excluded if it does not match `filters`, or if its kind is paused or at its limit.
         """
         lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
         if not blocked:
@@ -435,9 +437,10 @@ class StartableTasks:
         return json_text(sorted(numbers - {*msgspec.json.decode(without, type=list[int])})), False
 
     def _fitting(self, scan: Scan, limit: int, taken: set[int]) -> tuple[list[TaskRow], bool]:
-        """Return the first tasks in `scan` that may all start concurrently, and whether the search is over.
+        """Pick up to `limit` tasks from `scan` that can all start together.
 
-        The search is over if a deeper scan would find no more tasks that may start.
+        Return the tasks and a flag. The flag is True if a deeper scan would find no more tasks that may
+        start.
         """
         tried: dict[Target, Usage] = {}
         found: list[TaskRow] = []
@@ -485,11 +488,11 @@ class StartableTasks:
         return [task for _, task in sorted(ordered, key=lambda pair: pair[0])]
 
     def _reopen_more(self, filters: Filters, above: int) -> None:
-        """Restart the claim if it missed hidden task groups that may now start.
+        """Restart the claim if it overlooked closed task groups that can now start.
 
-        Only groups with a priority higher than `above` count. This raises `Overdue`, which makes the engine
-        reopen some of those groups and run the claim again. Each restart reopens twice as many groups, so the
-        total work stays linear in the number of groups.
+        Consider only groups with a priority higher than `above`. To restart, raise `Overdue`. The engine then
+        reopens some of those groups and runs the claim again. Each restart reopens twice as many groups, so
+        the total work stays linear in the number of groups.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -533,7 +536,7 @@ def _merged(ungrouped: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
 def _add_usage_rows(queue: int, names: list[str], tx: Transaction, runtime: Runtime) -> int:
     """Create the missing usage rows for the named resources.
 
-    A row can be missing if a task that uses the resource was moved here from another queue.
+    A resource's row can be missing after a task was moved here from another queue.
     """
     runtime.reach("settle.read")
     tx.save_any("add_limit_state", [Known(queue, name) for name in names])

@@ -38,7 +38,7 @@ class ReadyTask(reservations.Requesting, Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """A task group to open, because one of its tasks has become claimable. Claims read only open groups."""
+    """A task group that claims must read again, because one of its tasks has become claimable."""
 
     queue: int
     kind: str
@@ -72,10 +72,11 @@ class Freed(Struct, frozen=True):
 
 
 def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
-    """Find the queues whose claims need extra checks, because the `new` tasks use resources or locks.
+    """Find the queues that must turn on more checks before the `new` tasks can be claimed.
 
-    A queue's `limited` column is a level that tells claims which checks to run. Return a (queue, required
-    level) pair for each queue whose level is too low.
+    A queue's `limited` column holds a level that tells claims which checks to run. Tasks that use resources
+    need level 1, and tasks that take locks need level `LOCKING`. Return (queue, needed level) for each queue
+    whose level is too low.
     """
     needed: dict[int, int] = {}
     for task in new:
@@ -90,9 +91,9 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
 
 
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
-    """Turn on extra claim checks by raising each queue's `limited` level.
+    """Raise each queue's `limited` level, so that its claims check resources or locks.
 
-    `queues` holds the (queue, level) pairs from `unlimited`.
+    `queues` holds the (queue, level) pairs that `unlimited` returned.
     """
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)
@@ -111,7 +112,7 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 
 
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
-    """Tell claims that these tasks can now be claimed: open their groups and request their locks.
+    """Make these tasks visible to claims: open their groups and request their locks.
 
     Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
     claimable task changes.

@@ -94,7 +94,7 @@ class Usage:
         return other
 
     def opens_at(self, mark: str, now: int) -> int:
-        """Return the earliest time at which this usage allows another task to start.
+        """Return the earliest time at which another task can start on this queue, kind or resource.
 
         `mark` says how the task would use the resource, such as shared or locked. Return 0 if the task may
         start now, or `NEVER_US` if a lease must end first.
@@ -166,8 +166,8 @@ class Usage:
     def after(self) -> LimitStateRow:
         """Return the database row with the updated usage.
 
-        The row of a queue or a kind always has `leased` set to 0. A query counts those leases when they are
-        needed.
+        Only the row of a resource stores its number of leases. For a queue or a kind, `leased` is always 0,
+        and a query counts the leases when needed.
         """
         counted = not self.row.resource
         started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
@@ -185,8 +185,8 @@ class Usage:
 def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow) -> Usage:
     """Build a `Usage` from a database row.
 
-    If the row belongs to a queue or a kind that has a concurrency limit, run a query to count the current
-    leases.
+    The row of a queue or a kind does not store its number of leases. If a concurrency limit needs that
+    number, count the leases with a query.
     """
     limit, leased = rules.of(row.kind, row.resource), row.leased
     if not row.resource and limit.at_once is not None:
@@ -195,7 +195,7 @@ def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow) -> Usage:
 
 
 class Used(Struct, frozen=True):
-    """A change in a resource's usage, and the previous values for a compare-and-swap."""
+    """An update to a resource's usage. The `was_*` fields hold the old counts, for a compare-and-swap."""
 
     queue: int
     resource: str
