@@ -47,8 +47,8 @@ def require_none(tx: Transaction, queue: QueueRow) -> None:
 def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     """Process one batch of a queue's overdue work, oldest first. Return the number of items processed.
 
-    An operation triggers this by raising `Overdue`. If no item can be processed, that operation is allowed to
-    continue anyway.
+    The engine calls this function when an operation raises `Overdue`, and then reruns the operation. If no
+    item could be processed, the rerun ignores this queue's overdue work.
     """
     expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     if expired:

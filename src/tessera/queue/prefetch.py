@@ -84,8 +84,8 @@ def _named_reads(operation: str, request: object) -> Iterator[Read]:
 def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
     """Yield the queries to prefetch for an enqueue.
 
-    They look up each new task's queue and lane (combination of queue, kind and effect class), and every task
-    id in the specs.
+    They look up each new task's queue and lane, and every task id that the specs mention. A lane is a
+    combination of queue, kind and effect class.
     """
     for name, kind, effect in {(spec.queue, spec.kind, spec.effect_class) for spec in specs}:
         queue = Read("queue_named", (name,))
@@ -113,11 +113,12 @@ def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
-    """Return `(kinds, effect classes, limit)` for the query that prefetches tasks to claim.
+    """Return `(kinds, effect classes, limit)` for the query that prefetches claimable tasks.
 
-    The kinds and effect classes come from the first claim. `limit` is the total number of tasks requested by
-    that claim and by others with the same API key and filters. Return None if the first claim will be
-    rejected.
+    The first claim supplies the kinds and effect classes. Later claims may have the same API key and filters.
+    `limit` is the number of tasks that the first claim and those claims request together.
+
+    Return None if the first claim will be rejected.
     """
     try:
         kinds, effects = (
@@ -192,10 +193,10 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
-    """Yield (query, result) pairs that answer the queries for briefs in advance.
+    """Yield `(query, result)` pairs for the queries that would read the briefs of the tasks in `rows`.
 
-    The task rows in `rows` already contain their briefs, so those queries need not run. A large brief is left
-    out of its row. In that case, yield nothing.
+    The rows already contain the briefs, so the queries need not run. Yield nothing if any brief was too large
+    to be included in its row.
     """
     briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
     if all(brief.brief is not None for brief in briefs):

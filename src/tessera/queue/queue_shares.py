@@ -9,10 +9,10 @@ from collections.abc import Iterable, Sequence
 
 
 def deal(weights: Sequence[int], available: Sequence[int], draws: Iterable[float]) -> list[int]:
-    """Choose the queue that supplies each task of a claim, and return the queue indexes.
+    """Choose a queue for each task of a claim, and return the indexes of the chosen queues.
 
-    Each random number in `draws` is in [0, 1) and chooses one queue, with a probability proportional to the
-    queue's weight. Queues with no tasks left are never chosen. Stop early if all queues are empty.
+    `draws` holds one random number in [0, 1) per task. A queue's chance is proportional to its weight. Empty
+    queues are skipped, and the result is shorter than `draws` if all queues run out of tasks.
     """
     remaining = list(available)
     order: list[int] = []

@@ -62,7 +62,7 @@ def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> s
 
 
 def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
-    """Given hashes of idempotency keys, return those already used to submit a task that is now removed."""
+    """Return the idempotency key hashes in `hashes` that are already stored for a removed task."""
     if not hashes or not _has_removals(tx):
         return set()
     keys = json_text([[digest, None, 0] for digest in hashes])
@@ -146,9 +146,9 @@ def key_lookups(keys: Sequence[str]) -> str:
 def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool) -> Receipt:
     """Return the original receipt when a submit is repeated after retention has removed the task.
 
-    Raise `IdempotencyConflict` if another task used the idempotency key. This function checks the removed
-    tasks, and the caller sets `is_taken` if an existing task used the key. Raise `StaleLease` if the key was
-    never used.
+    Raise `StaleLease` if the idempotency key was never used, and `IdempotencyConflict` if another task used
+    it. This function searches only removed tasks. The caller must search the existing tasks, and set
+    `is_taken` if one of them used the key.
     """
     assert request.idempotency_key is not None
     rows = visible(tx, caller, request.task_id)

@@ -48,8 +48,7 @@ def resumable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
 def require_parked(tx: Transaction, task: TaskRow) -> None:
     """Raise `InvalidState` if the task is not parked.
 
-    If the task was already resumed, the error message mentions that. This happens when a form is submitted
-    twice.
+    The error says so if the task was already resumed, for example because someone submitted a form twice.
     """
     if task.state == WAITING and task.wait_reason == INPUT:
         return

@@ -163,9 +163,10 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A task that waits for other tasks, some of which are about to finish.
+    """A task that is waiting for children or dependencies that are about to finish.
 
-    `children` and `dependencies` count only those that are about to finish.
+    `children` and `dependencies` say how many of each are about to finish. The task may be waiting for others
+    too.
     """
 
     serial: int
@@ -436,7 +437,7 @@ class InstructionsRow(Row, frozen=True):
 
 
 class ShownRow(Row, frozen=True):
-    """The version of the instructions that a worker last received, and when."""
+    """A record of which version of the instructions a worker last received, and when."""
 
     queue: int
     worker: str

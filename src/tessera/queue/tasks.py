@@ -135,7 +135,11 @@ def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
 
 
 def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
-    """Return the number of `queue` as a JSON array, after checking access. Default to `all_covered`."""
+    """Return the numbers of the queues that a query should cover, as a JSON array such as `[3]`.
+
+    If `queue` is given, check that the caller can access it and return only its number. Otherwise return the
+    result of `all_covered`.
+    """
     if queue is None:
         return all_covered(tx, caller)
     return json_text([accessible_queue(tx, caller, queue).queue])

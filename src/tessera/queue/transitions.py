@@ -127,7 +127,8 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_seconds: int) -> TaskRow:
     """Lease a ready task for `lease_seconds` to the agent that won a lite claim.
 
-    A lite claim is decided by the order of the agents' messages in a log.
+    In a lite claim, agents compete for a task by writing messages to a log. The order of the messages decides
+    who wins.
     """
     until = now + lease_seconds * SECOND_US
     return replace(
@@ -148,10 +149,10 @@ def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_second
 
 
 def voided(task: TaskRow, now: int) -> TaskRow:
-    """Increment a ready task's fencing token, because agents competed for the task and none got a lease.
+    """Increment a ready task's fencing token after a lite claim in which no agent got the lease.
 
-    Agents compete by writing messages to an ordered log (a lite claim). Each message names a fencing token. A
-    late message still names the old token, so it cannot win the next round.
+    In a lite claim, agents compete for a task by writing messages to an ordered log. Each message contains
+    the fencing token. A late message has the old token, so it cannot win the next round.
     """
     return replace(task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1)
 
@@ -294,7 +295,7 @@ def _with_state(task: TaskRow, now: int, state: int) -> TaskRow:
 
 
 def _wait_reason(task: TaskRow | NewTask) -> int | None:
-    """Return the wait reason of a task that is not parked, or None if nothing blocks it."""
+    """Return what a task is waiting for: `CHILDREN`, `DEPENDENCIES` or None. The task must not be parked."""
     if task.pending_children:
         return CHILDREN
     return DEPENDENCIES if task.pending_deps else None

@@ -84,8 +84,7 @@ class Inheritance:
     def load(self, queues: Mapping[int, int]) -> None:
         """Load the unique keys of requeued tasks, and find the task that currently holds each key.
 
-        `queues` is keyed by task serial (row number). Each value is the queue in which the replacement task
-        will be created.
+        `queues` maps the serial (row number) of each requeued task to the queue of its replacement.
         """
         wanted: dict[int, set[str]] = {}
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
@@ -94,10 +93,10 @@ class Inheritance:
         self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Return the task `new` with the unique key of the tasks that it replaces, if they had one.
+        """Return `new` with the unique key that it inherits, if any.
 
-        `lineage` lists the serials (row numbers) of the replaced tasks. Call `load` with those serials first.
-        Raises `InvalidState` if another task holds the key.
+        `new` replaces requeued tasks, and `lineage` lists their serials (row numbers). Call `load` with those
+        serials first. Raises `InvalidState` if another task holds the key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:
@@ -132,12 +131,10 @@ class Move(Struct, frozen=True):
 
 
 def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
-    """Plan how unique keys follow their tasks to another queue. Return `(moves, conflicts)`.
+    """Plan to move the unique keys of tasks that are changing queue. Return `(moves, conflicts)`.
 
-    The rows in `moving` already name the new queue.
-
-    A task cannot move if another task holds the same key in the new queue. `conflicts` maps the blocked
-    task's id to that other task's id.
+    The rows in `moving` must already have the new queue. A task cannot move if another task holds its key in
+    that queue. `conflicts` lists these cases as `{id of the blocked task: id of the holder}`.
     """
     by_serial = {task.serial: task for task in moving}
     keys: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(by_serial))) if moving else []

@@ -20,7 +20,7 @@ def seconds(request: Model) -> float:
 
 
 def ends_wait(answer: Any) -> bool:
-    """Return True if a response ends the wait: a lease, a finished task, or new feed items."""
+    """Return True if a long poll can stop: the response has a lease, a finished task or new feed items."""
     match answer:
         case TaskView():
             return answer.state in ENDED_STATES

@@ -90,8 +90,8 @@ def needs_backfill(tx: Transaction) -> bool:
 def catch_up(tx: Transaction, runtime: Runtime) -> int:
     """Index the next batch of records or objects that were stored before an upgrade, in key order.
 
-    This runs as background maintenance. It always returns 0, because its caller expects the number of overdue
-    tasks that were processed.
+    This runs as background maintenance. Always returns 0, so that the caller does not count the batch as
+    overdue tasks.
     """
     row = tx.one("catch_up_from")
     if row is None:

@@ -168,7 +168,7 @@ def _lines_of(value: Any) -> Iterator[str]:
 
 
 def share_of(nouns: int) -> int:
-    """Return how many bytes of each item's text to index when `nouns` items are written together."""
+    """Return the most bytes of text to index per item, in a write of `nouns` records or objects."""
     return min(NOUN_TEXT_BYTES_MAX, BATCH_TEXT_BYTES_MAX // nouns)
 
 

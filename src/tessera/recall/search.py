@@ -144,8 +144,8 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
 def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: MatchReflex) -> Recalled:
     """Find saved steps (reflexes) and dead tasks that resemble the query.
 
-    A reflex matches by its trigger, the situation that it applies to. A dead task matches by its kind, brief
-    or error. A dead task is omitted once it has been requeued and has succeeded.
+    Each reflex has a trigger, which describes when to use it. The query is compared with that trigger, and
+    with each dead task's kind, brief and error. A dead task is omitted if it was requeued and then succeeded.
     """
     grants.require_store_scope(caller)
     query, terms = index_words.folded(request.query), index_words.loosened(index_words.phrases(request.query))
@@ -221,8 +221,10 @@ def _candidates(
 ) -> list[ReflexRow]:
     """Find the indexed rows that may match a query. The caller scores them.
 
-    `by_words` and `by_parts` name two SQL statements. The first searches for `found`, the query's words that
-    are in the index. The second searches for `misspelt`, the three-letter pieces of the other words.
+    `found` holds the query's words that are in the index. The SQL statement `by_words` searches for them.
+
+    The other words may be misspelled. `misspelt` holds their three-letter pieces, and the SQL statement
+    `by_parts` searches for those.
     """
     rows: list[ReflexRow] = []
     if found:

@@ -51,8 +51,8 @@ class Term(Answer, frozen=True):
 class Retention(Answer, frozen=True):
     """All retention periods, and the state of the Merkle tree that holds the receipts of removed tasks.
 
-    `receipts` is the number of leaves in the tree. `public_key` verifies `signed_root`. Both are null until a
-    task has been removed.
+    `receipts` is the number of leaves in the tree. `public_key` verifies `signed_root`. The key and the root
+    are null until a task has been removed.
     """
 
     terms: list[Term]

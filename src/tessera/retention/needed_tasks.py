@@ -62,7 +62,7 @@ class NeededTasks:
         return needed
 
     def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
-        """Return True if removing this task would hide that an earlier task was requeued.
+        """Return True if this task must stay to show that an earlier task was requeued.
 
         For example, task A died and was requeued as B. If B is removed while A remains, A looks as if nobody
         had requeued it. `removed` holds the serials (row ids) of the tasks that are being removed.

@@ -138,7 +138,9 @@ def _check_target(tx: Transaction, caller: Caller, what: str, name: str) -> None
     if what in sweeps.QUEUE_DATA_TYPES:
         queue: QueueRow = get_queue(tx, caller, name)
         if queue.workspace_id is not None and what == "tasks":
-            raise InvalidState("tasks in a workspace's queue cannot be removed: their claim proofs need them")
+            raise InvalidState(
+                "tasks in a workspace's queue cannot be removed: they are needed to verify claims"
+            )
     elif what == "objects":
         require_bucket(tx, name)
     elif what == "items" and tx.one("feed_named", name=name) is None:

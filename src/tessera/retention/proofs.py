@@ -25,18 +25,19 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     """
     rows = removed_tasks.visible(tx, caller, request.task_id)
     if not rows:
-        raise NotFound("retention has not removed a task with this id")
+        raise NotFound("no task with this id has been removed by retention")
     grants.require_queue_access(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")
     nodes = NodeReader(tx, log.size)
     if request.size is not None:
         if request.size > log.size:
             raise NotFound(
-                f"size: the tree has only {log.size} leaves: that root is newer or from another store"
+                f"size: the tree has only {log.size} leaves: "
+                "the signed root is newer than this store's data, or is from another store"
             )
         rows = [row for row in rows if row.leaf < request.size]
         if not rows:
-            raise NotFound("size: the task was removed after that root was signed: use a later root")
+            raise NotFound("size: this signed root is older than the task's removal: use a later root")
         peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
         log = replace(log, size=request.size, peaks=peaks)
     root, key = receipt_log.root_of(tx, log)

@@ -131,10 +131,10 @@ class ReceiptWriter:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Do not write idempotency keys that another removed task already has.
+        """Drop any pending idempotency key that is already stored for another removed task.
 
-        Such duplicates come from imports. For a removed task, an export contains only the hash of the key.
-        The import therefore cannot tell that a result in this store uses the same key.
+        An import can create such a duplicate. An export holds only the hashes of removed tasks' keys, so the
+        import cannot compare them with the keys of this store's results.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}
@@ -157,10 +157,10 @@ def entry_of(row: LeafRow) -> bytes:
 
 
 def origin_of(tx: Transaction) -> str:
-    """Return the name that identifies this store's Merkle tree in signed roots.
+    """Return the name of this store's Merkle tree. The name appears in every signed root.
 
-    The name changes after a restore, because the original store may have added and signed other leaves since
-    the backup was made.
+    A restored store gets a new name. The original store may have signed more leaves after the backup, so the
+    two trees can differ.
     """
     store_id: Text = tx.one("own_id")
     epoch: int = tx.one("epoch").value

@@ -1,4 +1,4 @@
-"""The `remove_expired` operation, and the incremental removal that the reaper runs."""
+"""Remove expired data, either on request (`remove_expired`) or in the background, one page at a time."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 
 
 def remove_next(tx: Transaction, runtime: Runtime) -> int:
-    """Remove one page of expired data on behalf of the reaper.
+    """Remove one page of expired data. The background expiry job (the reaper) calls this function.
 
-    Returns 0, because the reaper's count of processed items does not include removals.
+    Always returns 0, so that the reaper does not count removals as overdue work.
     """
     _remove_page(tx, runtime)
     return 0
@@ -56,8 +56,8 @@ def is_due(tx: Transaction) -> bool:
 def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
     """Restart every scan for expired data, beginning at the oldest data.
 
-    Returns 1, which the engine adds to `tx.overdue_processed`. When `remove_expired` runs again, it sees the
-    nonzero count and does not restart the scans a second time.
+    Always returns 1, which the engine adds to `tx.overdue_processed`. The engine then reruns
+    `remove_expired`. The nonzero count tells that operation that the scans were already restarted.
     """
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")

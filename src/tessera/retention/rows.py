@@ -52,10 +52,10 @@ class EndedTask(Row, frozen=True):
 
 
 class WaiterRow(Row, frozen=True):
-    """A summary of the tasks that wait for the task `serial`, as its parent or its dependents.
+    """A group of tasks that wait for the task `serial`. Each is its parent or depends on it.
 
-    There is one row for each combination of `queue`, `state` and `is_dismissed`. `updated_at` is the last
-    time that any of the row's tasks changed.
+    The tasks in a group have the same `queue`, `state` and `is_dismissed`. `updated_at` is the last time that
+    any of them changed.
     """
 
     serial: int
@@ -99,10 +99,10 @@ class TaskRowCounts(Row, frozen=True):
 
 
 class Neighbour(Row, frozen=True):
-    """A task that stays in the store while some of its relatives are removed.
+    """A task that stays in the store while tasks linked to it are removed.
 
-    `children`, `dependencies` and `dependents` count those relatives. If this task is a requeued copy and the
-    original is being removed, `is_orphaned` is 1.
+    `children`, `dependencies` and `dependents` count the linked tasks that are being removed. `is_orphaned`
+    is 1 if this task replaced a requeued task that is being removed.
     """
 
     serial: int
@@ -162,8 +162,8 @@ class OldFeed(Row, frozen=True):
 class VersionRange(Row, frozen=True):
     """The old versions of one record or object that retention can remove.
 
-    They start at version `oldest` and end just before version `latest`. `latest` is the version that was
-    current at the retention cutoff.
+    They are `range(oldest, latest)`. Version `latest` is kept, because it was still current at the retention
+    cutoff.
     """
 
     key: str

@@ -1,8 +1,10 @@
-"""Schedule the scans that remove expired data (sweeps), and track their progress.
+"""Schedule sweeps and track their progress. A sweep is a scan that removes expired data.
 
-A sweep scans the data of one queue, record store or bucket, oldest first, one page per transaction. After the
-last page, the sweep sleeps. A sweep skips expired data that is still needed. It therefore restarts from the
-oldest data from time to time, to check the skipped data again.
+A sweep covers one queue, record store or bucket. It reads the oldest data first, one page per transaction,
+and sleeps after the last page.
+
+A sweep skips expired data that is still needed. From time to time it starts again from the oldest data, to
+see whether the skipped data can now be removed.
 """
 
 from __future__ import annotations
@@ -52,8 +54,8 @@ class RetentionPeriods:
         self.data_types = {row.what for row in rows}
 
     def has(self, what: str, name: str) -> bool:
-        """Return True if a retention period is set for exactly this data type and name. Defaults are
-        ignored.
+        """Return True if this data type and name have their own retention period. A default does not
+        count.
         """
         return (what, name) in self._periods
 
@@ -125,10 +127,10 @@ def _resume(sweep: Sweep, progress: Mapping[tuple[str, str], SweepRow], now: int
 
 
 def _targets(tx: Transaction, data_types: set[str]) -> Iterator[tuple[str, str, int]]:
-    """List the data that could be scanned for removal, such as `("tasks", "builds", 3)`.
+    """Yield `(data type, name, number)` for everything that retention could scan.
 
-    Each tuple holds a data type, a name, and the queue's or bucket's number. The number is 0 for anything
-    else.
+    For example, `("tasks", "builds", 3)` means the tasks of the queue `builds`, whose number is 3. Only
+    queues and buckets have numbers. Everything else gets 0.
     """
     if not data_types.isdisjoint(QUEUE_DATA_TYPES):
         # Skip queues that an import has paused (above 1), because tasks not yet imported may need existing

@@ -149,10 +149,10 @@ def _save_receipts(
 ) -> list[str]:
     """Add the receipts of the tasks in `to_remove` to the Merkle tree.
 
-    A task's final state gets its own leaf, unless the task's last result already records that state.
+    If a task's last result does not record its final state, add another leaf for that state.
 
-    Some receipts are already in the tree, because their outputs were removed earlier. Skip those receipts,
-    and return the ids of their tasks.
+    If a result's output was removed earlier, its receipt is already in the tree and is skipped. Return the
+    ids of the tasks that have such results.
     """
     by_task: dict[int, list[KeptResult]] = {}
     for result in results:

@@ -40,7 +40,7 @@ _PAGE_CHARS_MAX: Final = 128 << 10  # total size of a page's task templates, exc
 
 
 def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    """Create the tasks for a limited batch of a queue's due schedules. Return the number of new tasks."""
+    """Create the tasks for one batch of due schedules in a queue. Return the number of new tasks."""
     now = wall_clock(runtime)
     due: list[ScheduleRow] = tx.all(
         "schedules_due",
@@ -154,9 +154,8 @@ class Plan(Struct, frozen=True):
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
     """Plan the tasks of several schedules at once, with the same result as planning them one by one.
 
-    The schedules cannot be planned together if a task is rejected, or if one schedule cancels a task that
-    another still uses. In that case, halve `page` until planning succeeds. The schedules that were left out
-    stay due.
+    This fails if a task is rejected, or if one schedule cancels a task that another schedule still uses. The
+    function then retries with the first half of `page`, as often as needed. The other schedules stay due.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
     while True:

@@ -13,15 +13,15 @@ LATE_US = SLOT_LATE_SECONDS * SECOND_US
 def wall_clock(runtime: Runtime) -> int:
     """Return the wall-clock time in microseconds, rounded down to a whole second.
 
-    If an operation runs again within the same second, it gets the same time and so sends the same query.
+    The rounding lets an operation send an identical query if it is rerun within the same second.
     """
     return runtime.now_us() // SECOND_US * SECOND_US
 
 
 def is_due(clock: SlotClock, now: int) -> bool:
-    """Return True if a schedule is due.
+    """Return True if a schedule is due, or if the wall clock was set back.
 
-    Also return True if the wall clock was set back, because scheduled times will then occur a second time.
+    After the clock is set back, scheduled times that had already passed occur again.
     """
     if clock.next_at is not None and clock.next_at <= now:
         return True
@@ -29,5 +29,5 @@ def is_due(clock: SlotClock, now: int) -> bool:
 
 
 def next_of_all(tx: Transaction, runtime: Runtime) -> SlotClock:
-    """Return two store-wide times: when the next schedule is due, and when one was last processed."""
+    """Return when the store's next schedule is due, and when any schedule was last processed."""
     return tx.one("slot_clock_of_all")

@@ -123,15 +123,15 @@ class AdmissionQueue:
 
         Returns the queue entry if the batch must wait, and None otherwise.
 
-        `claims` is the size of the batch. A batch larger than the concurrency limit is admitted as soon as
-        any capacity is free.
-
-        `callback` receives either a permit or an error. A permit must later be passed to `release`. The error
-        is `RateLimited` if the wait times out or the queue is full, and `Unavailable` if the service is
-        stopping.
-
-        Set `parked` for a claim that is already long polling. Such a claim already counts as a waiting
-        request, so a full queue does not reject it.
+        Args:
+            callback: Receives a permit or an error. Pass the permit to `release` afterwards. The error is
+                `RateLimited` if the wait times out or the queue is full. It is `Unavailable` if the service
+                is stopping.
+            key_id: The API key that makes the claims.
+            claims: The size of the batch. A batch larger than the concurrency limit is admitted as soon as
+                any capacity is free.
+            parked: True for a claim that is already long polling. Such a claim already counts as waiting, so
+                a full queue does not reject it.
         """
         now_us = self._now_us()
         if self._stopping:

@@ -1,15 +1,17 @@
 """An adaptive concurrency limit for claims.
 
-The limit should keep the engine busy without delaying other operations. It is derived by comparing claim
-latency with the duration of one disk sync. A claim normally waits for two syncs: the sync in progress, and
-then the sync of its own commit. If claims take little more than two syncs, the disk is the bottleneck and one
-sync can cover more claims, so the limit rises. If claims take longer, they are delaying each other and every
-operation behind them, so the limit falls.
+The limit should keep the engine busy without delaying other operations. A claim normally waits for two disk
+syncs: the one in progress, and then the one for its own commit. This module compares the latency of claims
+with that time.
 
-The limit is therefore high on a slow disk and low on a fast disk. In both cases, a heartbeat spends most of
-its wait on the disk, not behind claims. On a disk so fast that the CPU is the bottleneck, the limit stays
-just high enough for each commit to cover many claims. This module does no I/O: callers pass in times and
-latencies.
+If claims take about two syncs, the disk is the bottleneck. One sync could cover more claims, so the limit
+rises. If claims take longer, they are delaying each other and other operations, so the limit falls.
+
+The limit is therefore high on a slow disk and low on a fast disk. Either way, a heartbeat waits mostly for
+the disk, not for claims. On a very fast disk, the CPU is the bottleneck. The limit then stays just high
+enough for each commit to cover many claims.
+
+This module does no I/O: callers pass in times and latencies.
 
 Why: docs/decisions/service.md#adaptive-admission-control
 """

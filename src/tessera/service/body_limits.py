@@ -1,7 +1,7 @@
 """A limit on the number of arrays and objects in a JSON body, checked before decoding.
 
-Each array or object blocks the event loop for at least a microsecond while it is decoded, and for several
-microseconds over MCP. A byte of text costs a thousand times less, so a limit on bytes alone is not enough.
+Decoding one array or object blocks the event loop for at least a microsecond, or several over MCP. Decoding
+one byte of text is a thousand times cheaper. A limit on bytes alone is therefore not enough.
 
 Why: docs/decisions/json.md#bodies-are-limited-to-200000-containers
 """
@@ -36,10 +36,9 @@ def _count_brackets(body: bytes) -> int:
 def _without_strings(body: bytes) -> bytes:
     """Return the `[` and `{` characters of a JSON body that are not inside strings.
 
-    Escaped quotes and backslashes are removed first, then everything except quotes and opening brackets. The
-    remaining quotes alternately open and close strings, so the text is split on quotes and every other piece
-    is kept. Two adjacent quotes are dropped before splitting, which saves work and does not change the
-    result.
+    First remove escaped quotes and backslashes, and then everything except quotes and opening brackets. Now
+    split on the quotes: every second piece is inside a string. Dropping `""` before the split only saves
+    work.
     """
     bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _OTHER_BYTES).replace(b'""', b"")
     return b"".join(bare.split(b'"')[::2])

@@ -20,9 +20,11 @@ def _names(model: type[Model]) -> tuple[bytes, ...]:
 def check_duplicate_fields(document: bytes, model: type[Model]) -> None:
     """Raise `InvalidRequest` if a top-level field appears twice.
 
-    JSON parsers disagree on which of the two values to use, so neither is accepted. The body is parsed here
-    only if a field name occurs twice in its bytes, or if an escape sequence could disguise a field name.
-    Parsing stops at the first unknown field, which the model's decoder rejects anyway.
+    JSON parsers disagree on which of the two values to use, so neither is accepted.
+
+    Most bodies need only a quick search of their bytes. A body is parsed only if the search finds a field
+    name twice, or finds an escape sequence that could hide a name. Parsing stops at the first unknown field,
+    because the model's decoder will reject that body anyway.
     """
     for name in _names(model):
         if document.count(name) > 1:

@@ -1,4 +1,4 @@
-"""A queue that gives each key an equal share of service. Queuing more items does not earn a key more.
+"""A queue whose keys take turns. A key that queues more items does not get more turns.
 
 Items with the same key leave in arrival order.
 """
@@ -59,9 +59,10 @@ class FairQueue(Generic[T]):
         heappush(self._order, (self._charged[key], self._arrivals, key))
 
     def _prune(self) -> None:
-        """Drop the running totals of keys that have no items, once there are many such keys.
+        """Forget the running totals of idle keys, once there are many idle keys.
 
-        Keep any total above `_now`. That key has had more than its share, so its next item must still wait.
+        If a key's total is above `_now`, the key has had more than its share. Keep that total, so that the
+        key's next item still has to wait.
         """
         if len(self._charged) > 2 * len(self._queues) + 100:
             self._charged = {

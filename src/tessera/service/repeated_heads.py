@@ -153,8 +153,8 @@ class RepeatedHeads:
     def learn(self, request: FastRequest) -> None:
         """Cache the request line and headers of a request that has passed validation.
 
-        This method takes the raw bytes from the last cache miss. It caches nothing unless those bytes hold
-        this request and nothing else.
+        They are copied from the bytes that last missed the cache. Those bytes must hold exactly this one
+        request. Otherwise nothing is cached.
         """
         data, self.unknown = self.unknown, None
         if data is None or request.target.row.header not in (None, _KEY_FIELD):

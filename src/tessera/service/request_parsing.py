@@ -48,8 +48,8 @@ _LISTS: Final = frozenset({b"if-match", b"if-none-match"})
 class Headers:
     """Request headers, keyed by lower-case name.
 
-    If a list-valued header such as `If-Match` is repeated, its values are joined. Any other repeated header
-    is an error, but only when it is read with `get`.
+    If a header that holds a list, such as `If-Match`, is repeated, its values are joined. If any other header
+    is repeated, reading it with `get` raises an error.
     """
 
     __slots__ = ("_values",)
@@ -105,7 +105,9 @@ def check_no_key_in_body(headers: Headers, body: bytes) -> None:
     """
     secret = (headers.last(b"authorization") or b"").rpartition(b" ")[2]
     if secret and (secret in body or secret in (headers.last(b"idempotency-key") or b"")):
-        raise InvalidRequest("the request contains its own API key; send it only in the Authorization header")
+        raise InvalidRequest(
+            "the request contains your API key; send the key only in the Authorization header"
+        )
 
 
 def query_fields(query: bytes) -> dict[str, str]:

@@ -147,8 +147,8 @@ class Responses:
 def _result_models(row: Row) -> list[type[Any]]:
     """Return the models that an operation can return.
 
-    Most operations have one. A model with a msgspec tag is part of a union, so look up the other members in
-    the operation's return annotation. If the operation is a generator, use the generator's return type.
+    Most operations return one model. If that model has a msgspec tag, it belongs to a union. The operation's
+    return annotation then lists all the models. For a generator, they are in its return type.
     """
     if row.answer.__struct_config__.tag is None:
         return [row.answer]

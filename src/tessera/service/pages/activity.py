@@ -18,7 +18,7 @@ class Activity:
         self._done: dict[str, dict[int, int]] = {}
 
     def add(self, found: RecentThroughput) -> None:
-        """Add the completions read since the previous call, and drop minutes older than an hour."""
+        """Add newly completed tasks to the per-minute counts, and drop counts older than an hour."""
         if self.place is None:
             self.since = found.since
         self.place, self._now = found.place, found.now // MINUTE_US

@@ -152,7 +152,7 @@ class Admin(Handlers):
 def _return_path(request: PageRequest) -> str:
     """Return the path to redirect to after a form is submitted.
 
-    This is the form's `next` field if it names the overview or this queue's page. Otherwise it is the queue
+    The form's `next` field may choose the overview or this queue's page. Any other value leads to the queue
     list.
     """
     own = path_of("admin", "queues", request.path_params["queue"])

@@ -67,15 +67,16 @@ class Attention(Struct, frozen=True):
 
     @property
     def total(self) -> int:
-        """The number of items that need attention, shown in the navigation badge of the overview page.
+        """The number of items that need attention.
 
-        It equals the sum of the counts in that page's section headings.
+        The navigation bar shows this number as a badge. It equals the sum of the counts in the headings of
+        the overview page.
         """
         return self.dead + self.question_count + len(self.stalled_queues) + len(self.lapsed_workers)
 
 
 class AttentionCache:
-    """A short-lived cache of each signed-in key's attention summary."""
+    """Caches, for a short time, the summary of what needs attention. Each API key has its own entry."""
 
     def __init__(self, actions: PageActions) -> None:
         self._actions = actions

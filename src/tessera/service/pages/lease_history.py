@@ -21,8 +21,7 @@ ENDS: Final = {
 class LeaseRecord(Struct, frozen=True):
     """One lease of a task: who held it, when it started and when it ended.
 
-    `ended_at` is None if the lease is still active, or if the event that ended the lease was not among the
-    events read.
+    `ended_at` is None if the lease is still active, or if the events that were read do not include its end.
     """
 
     fencing_token: int

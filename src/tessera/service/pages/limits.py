@@ -57,9 +57,9 @@ class LimitPages(Handlers):
 
 
 def _params_from_form(request: PageRequest, model: Any, **fields: object) -> Any:
-    """Build an operation's parameters from the queue in the URL path and from `fields`.
+    """Build an operation's parameters from the URL path, the form and `fields`.
 
-    If the form names a task kind or a resource, that name is included too.
+    The path supplies the queue. The form may supply a task kind or a resource.
     """
     scope = {name: value for name in _SCOPE_FIELDS if (value := request.form_value(name).strip())}
     return models.decode(strict_json({**request.path_params, **scope, **fields}), model)

@@ -144,7 +144,7 @@ def _answer_json(request: PageRequest, mode: str, fields: list[schema_form.Field
     if mode == "json":
         return schema_form.json_of(request.form_value("input"), "Input")
     if mode != "fields" or fields is None:
-        raise InvalidRequest("submit this answer as text or as JSON")
+        raise InvalidRequest("this form cannot be used for the task; submit the answer as text or as JSON")
     return schema_form.input_of(fields, request.form)
 
 
@@ -158,9 +158,9 @@ def _fields(found: dashboard_queries.ParkedTask) -> list[schema_form.Field] | No
 
 
 def _park(request: PageRequest) -> int:
-    """Return the form's `park` number: 1 if the task was parked for the first time, 2 for the second, etc.
+    """Return the form's `park` number, which identifies the question that the form answers.
 
-    The number says which question the form answers, because a task can be parked several times.
+    A task can be parked several times. The number is 1 for the first time, 2 for the second, and so on.
     """
     text = request.form_value("park")
     if not text.isascii() or not text.isdigit() or not 0 < len(text) < 16:

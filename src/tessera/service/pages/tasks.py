@@ -114,8 +114,8 @@ class Tasks(Handlers):
     ) -> models.TaskCount:
         """Count the matching tasks that a bulk action can change.
 
-        Normally these are the unfinished tasks. With a filter for dead or cancelled tasks, they are the
-        tasks that have not been requeued or dismissed.
+        Normally, count the unfinished tasks. If the filter selects dead or cancelled tasks, count those that
+        have not been requeued or dismissed.
         """
         state = filters.get("state")
         if not request.caller.admin or not total.count or state in (*UNFINISHED, "done"):
