@@ -17,9 +17,10 @@ from tessera.triage.search import titles
 
 
 class About(Struct, frozen=True):
-    """Extra details of a task: its title, progress and costs, and the latest task created by requeuing it.
+    """Extra details of a task, such as its title, progress and costs.
 
-    `costs` includes the costs of the task's descendants.
+    `successor_id` is the task's most recent requeued copy. `costs` includes the costs of the task's
+    descendants.
     """
 
     title: str

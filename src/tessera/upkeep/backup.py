@@ -49,19 +49,19 @@ class BaseKeeper:
         return self._engine.submit(store_restored, 0, "[]").result()
 
     def make_topic(self) -> MadeTopic:
-        """Create a topic in the ordered log (such as Hedera) that decides which worker wins a lite claim.
+        """Create a topic in the ordered log, such as Hedera.
 
-        Each role in a workspace has such a topic.
+        Each role in a workspace has one topic. The order of its messages decides which worker wins a lite
+        claim.
         """
         return MadeTopic(run_steps(self._log.make_topic(), self._engine, OWNER))
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> TopicsVerified:
-        """Verify the ordered log's topic `topic_id`, or all topics if `topic_id` is None.
+        """Check that the store and the ordered log agree on which worker won each lite claim.
 
-        A topic's messages determine which worker won each lite claim. These winners are compared with the
-        claims recorded in the store.
+        Checks the log's topic `topic_id`, or all topics if `topic_id` is None.
         """
         if mirror is None:
             return run_steps(verify_topics(topic_id, self._log, on_progress), self._engine, OWNER)
@@ -194,7 +194,7 @@ def _check_backup_paths(path: str, file: str, force: bool) -> None:
     if not force:
         store_files.require_absent(file)
     if any(os.path.lexists(file + suffix) for suffix in store_files.SIDECARS):
-        raise InvalidRequest(f"{file} is or was used as a store: choose another file")
+        raise InvalidRequest(f"{file} has been used as a store and may still be in use: choose another file")
 
 
 def _check_restore_paths(path: str, file: str, force: bool) -> None:

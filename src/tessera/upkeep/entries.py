@@ -65,7 +65,7 @@ class TaskProgress(Model, frozen=True):
 
 
 class TaskEntry(Model, frozen=True, tag="task"):
-    """An exported task, including the state that its next worker needs."""
+    """An exported task, with everything that a worker needs to continue it."""
 
     task_id: TaskId
     queue: Name
@@ -304,9 +304,9 @@ class ItemEntry(Model, frozen=True, tag="item"):
 
 
 class FeedHeadEntry(Model, frozen=True, tag="feed_head"):
-    """A jump in a feed's latest cursor, caused by restoring a backup.
+    """Records that a feed skipped some cursors after its last item. Restoring a backup causes such a gap.
 
-    `cursor` is the feed's latest cursor after the jump. `follows` is the cursor of the feed's last item.
+    `follows` is the cursor of the last item. `cursor` is the value that the feed's counter jumped to.
     """
 
     feed: Name
@@ -353,14 +353,14 @@ def read_entry(document: bytes) -> Entry:
     except RecursionError as error:
         raise InvalidRequest("nested too deeply") from error
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise InvalidRequest("not an object with a type") from error
+        raise InvalidRequest('not an object with a type: each entry needs a "type" string') from error
     if kind is None:
         raise InvalidRequest(f"type: must be one of {', '.join(_KINDS)}")
     return decode(document, kind)
 
 
 def conflict_name(entry: Sequenced) -> str:
-    """Return the name under which an import tracks a skipped or conflicting feed or object.
+    """Return the name that import reports use for the entry's feed or object.
 
     For example: `feed findings` or `object reports/a.pdf`.
     """

@@ -106,7 +106,7 @@ class Audit:
             yield from self._apply(item, event, self._tasks.setdefault(event.serial, _History()))
 
     def gaps(self) -> Iterator[tuple[str, str]]:
-        """Report a problem if retention does not explain exactly how many events are missing from the log.
+        """Report a problem if the number of missing events differs from the number that retention removed.
 
         Call this method after passing in the last event.
         """

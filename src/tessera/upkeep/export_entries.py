@@ -51,7 +51,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     """
     grants.require_admin(caller)
     if request.format == 1 and request.what not in ("tasks", "notes", "records"):
-        raise InvalidRequest(f"format: {request.what} needs format 2")
+        raise InvalidRequest(f"format: set it to 2, because format 1 cannot export {request.what}")
     reader = _Reader(tx, caller, request)
     entries: list[Raw] = []
     size, after = 0, None

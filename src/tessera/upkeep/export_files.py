@@ -27,8 +27,8 @@ _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its o
 def feeds(tx: Transaction, after: str) -> Pages:
     """Yield the items of each feed in order.
 
-    A restore can make a feed skip cursors. For example, the last item may have cursor 7 while the feed's
-    counter is at 100. In that case, also yield a `FeedHeadEntry` with the counter after the last item.
+    A restore can make a feed skip cursors: its last item may have cursor 7 while its counter is at 100. The
+    last item is then followed by a `FeedHeadEntry`, which holds the counter.
     """
     feed, _, last = after.partition("/")
     number, cursor = cursor_number(feed), cursor_number(last)

@@ -96,7 +96,8 @@ def check_version(store: Any) -> None:
         store.export_entries("pauses", limit=1, format=FORMAT)
     except InvalidRequest as error:
         raise InvalidRequest(
-            f"the service does not support export format {FORMAT}: upgrade it, or use a client of its version"
+            f"the service does not support export format {FORMAT}: upgrade the service, or use a client "
+            "with the same version as the service"
         ) from error
 
 

@@ -80,7 +80,7 @@ class TaskPage:
     def _task(self, row: TaskRow) -> TaskEntry:
         """Return a task's entry in export format 1.
 
-        A damaged brief is exported as null, which makes the import report the task.
+        A damaged brief is exported as null. An import then skips the task and reports it.
         """
         brief = self._briefs.get(row.serial)
         if brief is None:
@@ -239,10 +239,10 @@ def removed(
 ) -> dict[int, RemovedEntry]:
     """Return export entries for the tasks that retention removed.
 
-    `leaves` is a page of receipts from the Merkle tree. Each task is exported with the page that holds its
-    last receipt, and the result is keyed by that receipt's leaf number.
+    `leaves` is one page of receipts from the Merkle tree. A task is included only if its last receipt is on
+    this page. That receipt's leaf number is the task's key in the returned dict.
 
-    The tree also holds receipts of tasks that still exist and have only lost their outputs. Those tasks are
+    The tree also holds receipts of tasks that still exist but whose outputs were removed. Those tasks are
     skipped here, because their receipts are exported with their results.
     """
     last = {

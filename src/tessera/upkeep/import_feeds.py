@@ -1,7 +1,7 @@
 """Import feed items with their original cursors.
 
-An item is appended only if the store's feed ends with the item that preceded it in the export. This check
-keeps the items of two different feeds with the same name from being mixed.
+An item is appended only if it directly follows the last item of the store's feed. This check keeps the import
+from mixing two different feeds that have the same name.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Feeds:
         if entry.cursor in feed.items:
             return False
         if entry.cursor <= feed.head:
-            raise LeftOut("the store's feed has newer items but is missing some of the exported ones")
+            raise LeftOut("cannot add older items to this feed: the store already has newer items")
         self._advance(entry, entry.cursor - 1)
         self._plan.add(
             "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=identity[0]
@@ -87,7 +87,7 @@ class Feeds:
         """
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
-            raise Conflict("cannot continue this feed: the export lacks the next item")
+            raise Conflict("cannot continue this feed: the export lacks the item after the store's last one")
         if unused_up_to > feed.head:
             self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
         feed.head = entry.cursor

@@ -23,9 +23,9 @@ from tessera.upkeep.rows import PendingLink
 def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
     """Plan the next step of finishing an import. Return True if another call is needed.
 
-    Set `is_busy` if the same transaction also imports entries, and pass the queues that it pauses in
-    `to_hold`. Those entries could change the rows that the first two steps read, so these steps wait for the
-    next call. Only the last step, unpausing the queues, can run in such a transaction.
+    If this transaction also imports entries, set `is_busy` and list the queues that it pauses in `to_hold`.
+    Linking and releasing tasks then wait for the next call, because the new entries could change the rows
+    involved. Unpausing the queues does not have to wait.
     """
     tx = plan.tx
     queues = plan.covered(names)

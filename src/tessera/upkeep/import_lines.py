@@ -43,7 +43,9 @@ def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], Non
                 raise InvalidRequest("not a JSON object")
             ended = line.get("type") == "end"
             if ended and line.get("lines") != count:
-                raise InvalidRequest(f"the export had {line.get('lines')} lines, but some are missing")
+                raise InvalidRequest(
+                    f"the export had {line.get('lines')} lines, but the import found {count}"
+                )
             entries = importer.take(_with_integers(line))
         for entry in entries:
             importer.add(entry, number)
@@ -51,8 +53,8 @@ def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], Non
     importer.send()
     if not ended:
         raise InvalidRequest(
-            f"the file ends after line {number}, before the export's end: the entries so far were imported, "
-            "but their queues remain paused; import the complete file to finish"
+            f"the file is cut off after line {number}, before the export's end. The entries up to there were "
+            "imported, but their queues remain paused: import the complete file to finish"
         )
     return importer.finish()
 

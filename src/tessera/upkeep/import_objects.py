@@ -84,9 +84,9 @@ class Objects:
         if stored is not None:
             return False
         if row.version <= head:
-            raise LeftOut("the store's object has newer versions but is missing some of the exported ones")
+            raise LeftOut("cannot add older versions to this object: the store already has newer versions")
         if head and (row.version != head + 1 or entry.oldest):
-            raise Conflict("cannot update this object: the export lacks its next version")
+            raise Conflict("cannot update this object: the export lacks the version after the store's latest")
         self._new.setdefault(name, {})[row.version] = row
         plan.add("import_object", row, bucket=entry.bucket)
         return True

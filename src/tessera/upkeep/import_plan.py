@@ -40,9 +40,9 @@ class LeftOut(Exception):
 
 
 class Conflict(LeftOut):
-    """Raised when an imported entry has the same id as different data in this store.
+    """Raised when the export and the store use the same id for different things.
 
-    Later entries may refer to that id. The import must not link them to the store's existing data.
+    Later entries may refer to that id. The import must not link them to what the store has under the id.
     """
 
 
@@ -128,7 +128,7 @@ class Plan:
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
         """Make `other_id` a dependency of `task_id`, or an inherited child if `is_child` is 1.
 
-        An inherited child is a child that a requeued task took over from the task that it replaces.
+        A requeue replaces a task with a new one, and the new task inherits the old task's children.
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)
@@ -137,7 +137,7 @@ class Plan:
         self.relatives(other_id).dependents += 1
 
     def wait(self, task_id: str, is_child: int, number: int = 1) -> None:
-        """Plan for a task to wait for `number` more dependencies, or more children if `is_child` is 1."""
+        """Make a task wait for `number` more tasks: children if `is_child` is 1, otherwise dependencies."""
         relatives = self.relatives(task_id)
         relatives.pending_children += number * is_child
         relatives.pending_deps += number * (1 - is_child)
@@ -147,13 +147,13 @@ class Plan:
         self.passed_over[f"{task_id} -> {other_id}"] = reason
 
     def mark_incomplete(self, task_id: str, queue: int) -> None:
-        """Record that a task is missing a child or dependency, so that the task cannot be requeued."""
+        """Mark a task as impossible to requeue, because one of its children or dependencies is missing."""
         self._incomplete[task_id] = queue
 
     def count_removed(self, what: str, name: str, versions: int) -> None:
-        """Record how many old versions of a record or object are missing from the export.
+        """Record how many old versions of a record or object were removed by retention before the export.
 
-        Retention removed them. `verify` later uses this count, so that it does not report them as a problem.
+        `verify` reads this count, so it does not report those versions as missing.
         """
         if versions:
             self._removed[what, name] = self._removed.get((what, name), 0) + versions

@@ -93,7 +93,7 @@ class Settings:
 
     def _take_pause(self, entry: PauseEntry) -> bool:
         if entry.kind is not None and entry.resource is not None:
-            raise LeftOut("resource: specify either kind or resource")
+            raise LeftOut("resource: a pause can have a kind or a resource, but not both")
         queue, until = self._plan.queue(entry.queue), instant(entry.until, "until")
         key = queue.queue, entry.resource or "", entry.kind or ""
         if until <= max(self._paused.get(key, 0), self._plan.tx.now):

@@ -119,7 +119,7 @@ class TaskParts:
         removed_on = day(entry.removed_on, "removed_on")
         times = [instant(item.at, "receipts.at") for item in entry.receipts]
         if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
-            raise LeftOut("the removed task's last receipt does not show a finished task")
+            raise LeftOut("a removed task must have finished, but its last receipt shows that it had not")
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
             created_at = instant(entry.tombstone.created_at, "tombstone.created_at")
@@ -142,9 +142,9 @@ class TaskParts:
         return True
 
     def _has_receipts(self, entry: RemovedEntry) -> bool:
-        """Return True if the store already has the receipts in `entry`, which describes a removed task.
+        """Return True if the store already has the receipts of this removed task.
 
-        Raise `LeftOut` if the store uses the same task id for a different task, or for one that has not
+        Raise `LeftOut` if the store has a different task with the same id, or if the store's task has not
         ended.
         """
         task_id = entry.task_id
@@ -185,7 +185,7 @@ class TaskParts:
         else:
             output, error, removed_on = canonical(entry.output, "output", OUTPUT_BYTES_MAX), entry.error, None
             if receipt_hash(task_id, token, entry.ok, output, error) != entry.sha256:
-                raise LeftOut("its receipt does not match its contents")
+                raise LeftOut("this result does not match the hash in its receipt")
         if (
             (task_id, token) in self._tokens
             or token > task.fencing_token
@@ -294,8 +294,10 @@ class TaskParts:
 def _answer(entry: QuestionEntry) -> str | None:
     """Return a question's answer as JSON text, or None if no answer should be stored.
 
-    JSON null is normally a valid answer. It becomes None if the question is still open. It also becomes None
-    if the question parked (suspended) its task, because that answer is stored as the task's input.
+    JSON null is a valid answer. It means "no answer" in only two cases:
+
+    - The question is still open.
+    - The question parked its task. The answer is then stored as the task's input instead.
     """
     if entry.answered_at is None or entry.park is not None:
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)

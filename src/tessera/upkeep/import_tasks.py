@@ -90,10 +90,9 @@ class Tasks:
         self._keys: dict[tuple[int, str], dict[str, object]] = {}
 
     def get(self, task_id: str | None) -> TaskRow | ImportedTask | None:
-        """Return a task that is already stored or is planned for import.
+        """Return the task with this id from the store or from the planned import.
 
-        Return None if there is no such task. Also return None if the id is in conflict: the store already
-        uses it for a different task than the export does.
+        Return None if there is no such task, or if the store and the export use this id for different tasks.
         """
         if task_id is None or task_id in self._plan.conflicts:
             return None
@@ -109,7 +108,9 @@ class Tasks:
                 self._may_hold_key(entry, stored)
             return False
         if bytes(entry.brief) == bytes(NULL):
-            raise LeftOut("the task's brief was damaged in the exported store")
+            raise LeftOut(
+                "the export has no brief for this task: the brief was damaged in the original store"
+            )
         grants.require_task_access(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
         brief = briefs.accepted(entry.brief, "brief")
@@ -149,10 +150,7 @@ class Tasks:
         return True
 
     def close(self) -> None:
-        """Plan the writes that are made once for the whole batch of new tasks.
-
-        These writes cover unique keys, resource groups, task counts and events.
-        """
+        """Plan the batch's final writes: unique keys, resource groups, task counts and events."""
         for _, row in sorted(self._keys.items()):
             self._plan.add("hold_unique_key", **row)
         unlimited = task_groups.unlimited(self._tx, self.new.values())
@@ -275,10 +273,10 @@ class Tasks:
                 plan.wait(task_id, is_child, other.state not in ENDED)
 
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
-        """Report the task's links that cannot be imported, such as a link to a missing parent or dependency.
+        """Report each link that cannot be imported, such as a link to a missing parent or dependency.
 
-        Return True if this task could not be requeued without one of the missing tasks. Importing the same
-        export again repeats the reports, unless retention has removed the linked task in the meantime.
+        Return True if a requeue of this task would need one of the missing tasks. A second import of the same
+        export reports the same links, except links to tasks that retention has since removed.
         """
         inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
@@ -318,9 +316,9 @@ class Tasks:
             self._keys[row.queue, entry.unique_key] = dict(key, queue=row.queue, unique_before=before)
 
     def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
-        """Return True if an imported task may own its unique key.
+        """Return True if the imported task can keep its unique key.
 
-        Report a conflict if two tasks both claim the key.
+        If another task already holds the key and this task still needs it, report the clash.
         """
         if entry.unique_key is None or entry.unique_key_released:
             return False
@@ -342,10 +340,10 @@ class Tasks:
 
 
 def _inputs(entry: TaskEntry) -> dict[str, int]:
-    """Return the ids of the tasks whose results this task needs, each mapped to 0 or 1.
+    """Return the tasks whose results this task needs, as `{task_id: is_child}`.
 
-    0 means a dependency. 1 means an inherited child: when a task is requeued, its replacement inherits its
-    children.
+    `is_child` is 0 for a dependency. It is 1 for a child that this task inherited from the task it replaced
+    in a requeue.
     """
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 

@@ -49,7 +49,7 @@ class BackedUp(Answer, frozen=True):
 
 
 class Epoch(Answer, frozen=True):
-    """The changes made to a restored store to invalidate earlier leases and fencing tokens."""
+    """A summary of how a restore invalidated the leases and fencing tokens issued before it."""
 
     epoch: int
     restored_at: str
@@ -175,9 +175,9 @@ class ExportEntries(Model, frozen=True):
 class Exported(Answer, frozen=True):
     """A page of export entries, each with a `type`. `next` is the next page's cursor, or null at the end.
 
-    Format 2 adds two fields. `left_out` gives the reason for each item that could not be exported.
-    `not_exported` counts the store's other data, such as events and API keys, which exporting a queue does
-    not include. Only the first page for `what=queues` has these counts.
+    Format 2 adds two fields. `left_out` says why each omitted item could not be exported. `not_exported`
+    counts the data that belongs to no queue's export, such as events and API keys. It is set only on the
+    first page of `what=queues`.
     """
 
     entries: list[Document]
@@ -203,9 +203,9 @@ class ImportEntries(Model, frozen=True):
 class Imported(Answer, frozen=True):
     """The result of an import.
 
-    `known` counts the entries that were already present. `passed_over` gives the reason for each skipped
-    entry. `conflicts` lists the tasks, records, feeds and objects whose names are already used by different
-    data.
+    `known` counts the entries that the store already had. `passed_over` gives the reason for each skipped
+    entry. `conflicts` lists each task, record, feed or object whose name the store already uses for something
+    else.
     """
 
     imported: int

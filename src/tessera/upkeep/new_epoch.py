@@ -28,13 +28,13 @@ from tessera.upkeep.rows import RestoreSizes
 
 
 def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: str) -> Epoch:
-    """Invalidate everything that was issued before a restore, and record the restore in the event log.
+    """Make a restored store safe to use, and record the restore in the event log.
 
-    Raises all counters to the epoch, a number above any issued before. Also releases every lease without
-    counting a failure, expires unused approvals, and revokes the API keys in `revoked`.
+    Every counter jumps to the epoch, a number higher than any the store has issued. Leases are released
+    without counting a failure, and unused approvals expire.
 
-    `revoked` is a JSON array with the ids of the keys that were revoked in the replaced store. `at_least` is
-    the highest number that the replaced store is known to have issued.
+    Two arguments describe the store that the backup replaced. `at_least` is the highest number it is known to
+    have issued. `revoked` is a JSON array of the ids of its revoked API keys, which are revoked here too.
     """
     numbers: Numbers = tx.one("numbers")
     sizes: RestoreSizes = tx.one("restore_sizes", revoked=revoked, now=tx.now)
@@ -76,7 +76,7 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
 def _end_leases(tx: Transaction, leased: list[TaskRow], epoch: int, running: dict[int, int]) -> None:
     """Release every lease in a restored store.
 
-    The worker that held a lease may have submitted its result after the backup was made, or may never return.
+    These leases are out of date. Their workers may have finished after the backup was made, or may be gone.
     """
     if not leased:
         return

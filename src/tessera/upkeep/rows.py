@@ -208,11 +208,11 @@ class TaskDetails(Row, frozen=True):
 
 
 class ExportedLink(Row, frozen=True):
-    """A link from the task `serial` to the task `other`. `role` says what `other` is.
+    """A link from the task `serial` to the task `other`. `role` says what `other` is to that task.
 
     - 0: a dependency.
-    - 1: a child that the task took over when it replaced a requeued task.
-    - 2: a child of the task, or its requeued copy, in a queue that the export leaves out.
+    - 1: a child, inherited in a requeue.
+    - 2: a child or a requeued copy, in a queue that is not being exported.
     """
 
     serial: int

@@ -35,8 +35,8 @@ def verify(
 ) -> Verified:
     """Run every integrity check on one snapshot of the store. Nothing is repaired.
 
-    The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check. `roots` are signed roots that were
-    saved earlier. The Merkle tree of removed tasks' receipts must still match each root.
+    The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check. The receipts of removed tasks form a
+    Merkle tree. `roots` are signed roots of that tree, saved earlier. The tree must still match each one.
     """
     report = _Report(tx, on_progress)
     report.check("pages", 1, _check_database(tx))

@@ -1,4 +1,4 @@
-"""A client that lets an external system that coordinates agents send them wakes."""
+"""A wake client for coordination engines: external systems that direct the work of agents."""
 
 from __future__ import annotations
 

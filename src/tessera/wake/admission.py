@@ -108,7 +108,7 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
         raise InvalidState(f"only a failed message can be retried; this one is {row.state}", state=row.state)
     if request.expect_total_attempts not in (None, row.total_attempts):
         raise InvalidState(
-            "the message was attempted again in the meantime",
+            "cannot retry the message: its number of delivery attempts has changed, so check its status",
             state=row.state,
             total_attempts=row.total_attempts,
         )
@@ -145,7 +145,7 @@ def _choose_endpoint(tx: Transaction, repo: str, named: str | None) -> EndpointR
         if not live:
             why = _why_unavailable(tx.one("endpoint", endpoint_id=named))
             raise Unavailable(
-                f"the endpoint is not live for this repository: {why}", reason="endpoint_not_live"
+                f"the endpoint cannot receive this repository's wakes: {why}", reason="endpoint_not_live"
             )
     if len(live) > 1:
         names = ", ".join(f"{row.endpoint_id} ({row.name})" for row in live[:NAMED_MAX])
@@ -203,7 +203,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
     if not transitions.may_rebind_from(old, tx.now, TTL_MS):
         if wants_move:
             raise Unavailable(
-                "the previous endpoint is stale and may still reconnect", reason="endpoint_stale"
+                "cannot redirect this wake yet: the previous endpoint is stale and may still reconnect",
+                reason="endpoint_stale",
             )
         return response
     live = endpoint_registry.serving(tx, existing.target_repo)
@@ -233,8 +234,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
     """Return True if a repeated send names an endpoint that has not ended.
 
-    Only such a send can be a request to move the wake. For example, a wake was sent to endpoint A and moved
-    to B when A ended. Another send to A just repeats the original request.
+    A send that names an ended endpoint is not asking to move the wake. Suppose a wake was sent to endpoint A,
+    and moved to B when A ended. Sending it to A again just repeats the original request.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

@@ -146,8 +146,8 @@ def note_phase(tx: Transaction, message_id: str, lease_id: str, phase: str) -> b
 def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason: str | None) -> str:
     """Record a delivery attempt's outcome and return the wake's state.
 
-    If the attempt has lost its lease, the wake does not change. A late success is still recorded on the
-    attempt.
+    If the attempt has lost its lease, the wake does not change. If that attempt succeeded, its own row still
+    records the success.
     """
     row = message(tx, message_id)
     if row.lease_id != lease_id:
@@ -238,8 +238,8 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
 def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
     """Record the activity that an agent's hook reported, and acknowledge the wakes the agent received.
 
-    The hook reports every wake id in the prompt, and a prompt may quote another agent's wake. So a wake is
-    acknowledged only if it was meant for this endpoint, or for the endpoint that this one replaced.
+    The hook reports every wake id in the prompt, but a prompt may quote another agent's wake. So only wakes
+    sent to this endpoint, or to its predecessor, are acknowledged.
     """
     endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [

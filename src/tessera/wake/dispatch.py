@@ -152,8 +152,8 @@ class Dispatcher:
     def _was_just_blocked(self, row: EndpointRow) -> bool:
         """Return True if a hook recently reported that the agent is asking its user a question.
 
-        No hook fires when the user dismisses the question. The report therefore counts only for a short time,
-        after which an open question is detected from the terminal's screen.
+        No hook fires when the user dismisses the question, so the report expires quickly. After that, the
+        service looks for an open question on the terminal's screen.
         """
         at = self._blocked.get(row.endpoint_id)
         typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None
@@ -304,9 +304,9 @@ async def _ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> s
 
 
 def _error_reason(error: Exception, row: EndpointRow) -> str:
-    """Convert an endpoint's unexpected exception to a reason code for the delayed or failed wake.
+    """Turn an unexpected exception from an endpoint into a reason code to store with the wake.
 
-    The exception is logged, unless it only means that tmux is not installed.
+    Also log the exception, unless it only means that tmux is not installed.
     """
     if isinstance(error, FileNotFoundError) and error.filename == "tmux":
         return "tmux_missing"

@@ -135,8 +135,8 @@ def all_stale(tx: Transaction) -> None:
 def serving(tx: Transaction, repo: str, named: str | None = None) -> list[EndpointRow]:
     """Return the live endpoints that can receive a repository's wakes.
 
-    If the repository has registered endpoints, leave out the sessions that were discovered automatically. If
-    the sender asked for a specific endpoint (`named`), leave nothing out.
+    Registered endpoints take precedence: automatically discovered sessions are returned only if no registered
+    endpoint is live. If the sender asked for a specific endpoint (`named`), both kinds are returned.
     """
     live = [row for row in tx.all("open_endpoints") if row.state == states.LIVE and repo in row.repo_names]
     registered = [row for row in live if row.kind != states.FOUND_KIND]

@@ -1,8 +1,8 @@
-"""Detection of the program that reads a terminal's input, to decide whether typing a wake is safe.
+"""Decides whether it is safe to type a wake, by finding out which program reads the terminal's input.
 
-On the screen, a shell behind `ssh` or a quoted line in an editor can look like an agent's prompt. This module
-therefore inspects the terminal's foreground processes. If those processes opened a nested terminal, as
-`script` does, it is inspected too.
+The screen alone can mislead: a remote shell, or a quoted line in an editor, can look like an agent's prompt.
+This module therefore inspects the terminal's foreground processes. If one of them opened a nested terminal,
+as `script` does, that terminal is inspected too.
 """
 
 from __future__ import annotations

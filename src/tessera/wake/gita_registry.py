@@ -1,6 +1,6 @@
-"""A reader for `repos.csv`, the registry of gita, a tool that manages several git repositories.
+"""Reads the valid repository names from gita's registry, `repos.csv`.
 
-The registry defines the valid repository names.
+gita is a tool that manages several git repositories.
 
 A name is the exact text of the second column, without case folding or trimming. gita rewrites the file in
 place, so a read can be incomplete. An incomplete read is retried. If the retries also fail, the last good
@@ -149,9 +149,8 @@ def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
 
     Raises `_Torn` if the file looks partly written: it is not valid text or CSV, or its end is missing.
 
-    Set `young` if the file was just written. The content must then end with a newline. Otherwise the final
-    newline is optional, because some editors omit it. Without that newline, the last row must have as many
-    columns as the first.
+    Set `young` if the file was just written. A young file must end with a newline. An older file need not,
+    because some editors omit it, but its last row must then have as many columns as its first.
     """
     if len(content) > REGISTRY_BYTES_MAX or (young and not content.endswith(b"\n")):
         raise _Torn

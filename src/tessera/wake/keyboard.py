@@ -120,9 +120,8 @@ class Keyboard:
     def begin(self, message_id: str, lease_id: str, text: str, within_ms: int, now_us: int) -> Ended | None:
         """Start typing a wake. Return None if typing has started, or the outcome if nothing will be typed.
 
-        If the wake was already submitted with the same text, it is not typed again. This happens when the
-        service misses a result and repeats its request. A deliberate redelivery adds a label to the text, so
-        it does get typed.
+        The service repeats its request if it misses the result, so text that was already submitted is not
+        typed again. A deliberate redelivery is typed, because its "repeat" label makes the text different.
         """
         if self._written.get(message_id) == text:
             return Ended(lease_id, states.WRITTEN)

@@ -231,7 +231,7 @@ def parse(line: bytes) -> dict[str, Any]:
             raise ValueError("not an object")
         json.dumps(value, ensure_ascii=False).encode("utf-8")
     except UnicodeEncodeError as error:
-        raise InvalidJson("the request contains a lone surrogate") from error
+        raise InvalidJson("the request is not valid Unicode: it contains a lone surrogate") from error
     except (ValueError, RecursionError) as error:
         raise InvalidJson(f"not a valid JSON object: {str(error)[:160]}") from error
     return value
@@ -273,7 +273,7 @@ def decode_request(request: dict[str, Any], kind: type[Request]) -> Any:
 
 
 def check_version(request: dict[str, Any]) -> None:
-    """Reject a request with another major protocol version or an unsupported required capability.
+    """Reject a request that uses another major protocol version or needs a capability this service lacks.
 
     Only `ping` may omit the version.
     """
@@ -282,7 +282,7 @@ def check_version(request: dict[str, Any]) -> None:
         raise ProtocolMismatch(f"this service supports protocol {PROTOCOL}", supported=[PROTOCOL])
     required = request.get("require", [])
     if not isinstance(required, list):
-        raise InvalidRequest("require must be a list of capabilities", field="require")
+        raise InvalidRequest("the `require` field must be a list of capabilities", field="require")
     if missing := [capability for capability in required if capability not in CAPABILITIES]:
         raise MissingCapability(missing=missing)
 

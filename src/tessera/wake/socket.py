@@ -40,8 +40,8 @@ class Listener:
 def listen(directory: Path) -> Iterator[Listener]:
     """Lock the directory and listen on its socket.
 
-    Fails without touching the existing path if another service holds the lock, or if the path is too long or
-    is not a socket.
+    Fails if another service holds the lock, the socket's path is too long, or something other than a socket
+    is at that path. Whatever is at the path is then left untouched.
     """
     check_length(directory / SOCKET)
     make_private(directory)
@@ -62,7 +62,7 @@ def _activated_socket() -> Listener | None:
     inherited = socket.socket(fileno=_LISTEN_FDS_START)
     os.set_inheritable(_LISTEN_FDS_START, False)
     if inherited.family != socket.AF_UNIX:
-        raise InvalidRequest("the socket passed by socket activation is not a Unix socket")
+        raise InvalidRequest("socket activation must provide a Unix socket, but it provided another kind")
     path = Path(inherited.getsockname())
     return Listener(inherited, path, path.lstat().st_ino)
 

@@ -51,10 +51,10 @@ class Attempt:
         self._context.tell_stopping()
 
     def give_up(self, at_once: bool) -> None:
-        """Stop waiting for the handler, and set a short timeout for releasing the lease.
+        """Stop waiting for the handler, and allow only a short time to release the lease.
 
         If the handler has already returned a result, the worker keeps trying to submit it until the lease
-        expires. Pass `at_once` to apply the short timeout to that submit too.
+        expires. With `at_once`, the submit also gets only a short time.
         """
         self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
         self._context.tell_stopping()
@@ -204,9 +204,9 @@ class Attempt:
 
     @staticmethod
     def _hash(receipt: Receipt, output: Any) -> str:
-        """Return the hash that `receipt` would have if it confirmed a successful submit of `output`.
+        """Compute the receipt hash for a successful submit of `output`, using `receipt`'s task id and token.
 
-        If `receipt.sha256` differs, the receipt belongs to another result.
+        If the hash differs from `receipt.sha256`, the receipt belongs to another result.
         """
         text = canonical(strict_json(output), "output", OUTPUT_BYTES_MAX)
         return receipt_hash(receipt.task_id, receipt.fencing_token, True, text, None)

@@ -109,10 +109,9 @@ class HeldLease:
         self._made_progress = True
 
     def may_have_changed(self, fencing_token: int) -> bool:
-        """Return True if `fencing_token` may be out of date only because this worker renewed the lease.
+        """Return True if this worker's own renewal of the lease may have replaced `fencing_token`.
 
-        A renewal issues a new token. A `StaleLease` error for the old token then does not prove that the
-        lease is lost.
+        In that case, a `StaleLease` error for the old token does not prove that the lease is lost.
         """
         return fencing_token in (self._renewing_token, self.lease.fencing_token - 1)
 
@@ -258,8 +257,8 @@ class HeldLease:
     async def was_handed_back(self) -> bool:
         """Return True if the lease ended with a submit, split, park or release.
 
-        A submit leaves a stored result with this lease's fencing token. The other three leave no such result,
-        so they are assumed if all of these hold:
+        A submit is easy to detect: it stores a result with this lease's fencing token. A split, park or
+        release stores no result, so it is inferred when all of these are true:
 
         - The lease is no longer active.
         - The task was not cancelled.

@@ -205,11 +205,11 @@ class WorkerRun:
         )
 
     async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
-        """Await a request, or cancel it and return None if the worker stops first.
+        """Await a request. If the worker stops first, cancel the request and return None.
 
-        After the worker stops, the request gets another `last_seconds` to finish. This is meant for claims
-        that do not long-poll: such a claim may already have obtained a lease, and the worker needs the
-        response in order to release that lease.
+        `last_seconds` gives the request that much extra time before it is cancelled. Use it for a claim that
+        does not long-poll. Such a claim may already have leased a task, and the worker needs the response to
+        release it.
         """
         request = asyncio.ensure_future(awaitable)
         stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())

@@ -23,7 +23,7 @@ ALIVE = Liveness(states.LIVE)
 
 
 class Gate(Protocol):
-    """The checks that a delivery attempt makes before each step, to confirm that it still holds its lease."""
+    """Tells a delivery attempt, before each step, whether it still holds its lease and may continue."""
 
     async def typing(self) -> bool:
         """Record that typing is about to start. Return False if the lease was lost and delivery must stop."""

@@ -160,8 +160,9 @@ def why_not(screen: Screen, style: PromptStyle) -> str | None:
 def presence(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[str, ...]) -> Presence:
     """Determine whether a wake is in the input box.
 
-    Returns `alone` if the box contains only the wake, `mixed` if the box also contains other text or the wake
-    is partly drawn, and otherwise `absent`.
+    - `alone`: the box contains the wake and nothing else.
+    - `mixed`: the box also contains other text, or shows only part of the wake so far.
+    - `absent`: the wake is not in the box.
 
     `texts` are the forms in which the wake may have been typed. A long wake is also recognized if the
     application shows a paste placeholder instead, or if the start of the wake has scrolled off screen.

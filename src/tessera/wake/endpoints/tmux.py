@@ -241,7 +241,7 @@ class TmuxEndpoint:
         )
 
     def _closed(self, seen: PaneSnapshot) -> str | None:
-        """Return why the pane cannot accept input, such as being dead or in copy mode, or None."""
+        """Return None if the pane accepts input. Otherwise return the reason, such as `pane_dead`."""
         if seen.dead:
             return "pane_dead"
         if seen.in_mode:

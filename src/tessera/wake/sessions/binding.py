@@ -99,12 +99,11 @@ def _process_of(row: EndpointRow) -> int | None:
 
 
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
-    """Return True if wakes for `terminal` should be sent directly to the session that runs in it.
+    """Return True if wakes for `terminal` should go directly to the agent session that runs in it.
 
-    This is True for tmux and pty endpoints. It is False for a command or file endpoint that the user chose.
-
-    Older versions registered each Codex session as a command endpoint with the session's name. The user did
-    not choose those endpoints, so the result is True for them too.
+    They should for a tmux or pty endpoint, but not for a command or file endpoint that the user chose. A
+    command endpoint named after the session is an exception: an older version of Tessera registered it for
+    Codex, so the user did not choose it.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
@@ -159,9 +158,9 @@ def _step(
 
 
 def _write(tx: Transaction, step: _Step) -> None:
-    """Apply `step`: end the session's old endpoints, save its current endpoint and move the wakes to it.
+    """End the session's old endpoints, save its current endpoint, and move the wakes in `step` to it.
 
-    `step` leaves out any wake that this agent process may already have received.
+    A wake is not moved if this agent process may already have received it.
     """
     endpoint_id = step.endpoint.endpoint_id
     for row in step.ending:

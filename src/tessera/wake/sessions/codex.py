@@ -86,9 +86,10 @@ def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
 
 
 def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
-    """Yield a session for each conversation that a terminal runs itself, without the background server.
+    """Yield the sessions of the Codex terminals that do not use the background server.
 
-    Such a terminal keeps a lock file open for each conversation. The file's name gives the conversation's id.
+    Such a terminal keeps a lock file open for each conversation. The file is named after the conversation's
+    id.
     """
     for name, terminal in running_programs.holders(os.path.realpath(home / _LOCKS), terminals).items():
         thread_id = name.removesuffix(".lock")
@@ -217,10 +218,10 @@ async def _release_held(session: Session, message_ids: set[str]) -> None:
 
 
 def _held(session: Session, message_ids: set[str]) -> str | None:
-    """Find a wake that is stuck in Codex's queue. Return its id in that queue, or None.
+    """Return Codex's own id for a wake that is stuck in its queue, or None.
 
-    The first queued wake is stuck if the conversation is idle and the queue contains only wakes. Only the
-    wakes in `message_ids` are considered.
+    A wake is stuck if it is first in the queue, the queue holds only wakes, and the conversation is idle.
+    Only the wakes in `message_ids` are considered.
     """
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":

@@ -30,7 +30,7 @@ _TERMINAL_VARIABLES: Final = frozenset({"TMUX", "TMUX_PANE", ENDPOINT_VARIABLE})
 
 
 def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the hook's environment, without the terminal's variables if the Codex server ran the hook.
+    """Return the hook's environment. If the Codex server ran the hook, omit the variables about a terminal.
 
     One Codex server serves several terminals. Its hooks inherit the environment of whichever terminal started
     the server, so those variables may describe the wrong terminal.

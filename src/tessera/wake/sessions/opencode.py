@@ -105,7 +105,10 @@ def home_of(environ: Mapping[str, str]) -> Path:
 
 
 def find(homes: Iterable[Path]) -> list[Session]:
-    """Return the open opencode terminals, including those without a server. Subcommands are excluded."""
+    """Return a session for each open opencode terminal, even if it runs no server.
+
+    Processes that run a subcommand without a terminal interface are skipped.
+    """
     wanted = set(homes)
     found = []
     for process in running_programs.processes(PROGRAM):
@@ -233,9 +236,9 @@ def last_messages(session: Session) -> tuple[Status, list[Any]]:
 
 
 def retried_error(session: Session, times: int) -> str:
-    """Return the model error that opencode is retrying, if it has made at least `times` attempts.
+    """Return the error of a model call that opencode has tried at least `times` times and is still retrying.
 
-    Otherwise return an empty string.
+    Return an empty string if there is no such call.
     """
     with suppress(_RequestError):
         turns = _request(session.address, "/session/status", dict[str, _State]).values()

@@ -40,7 +40,7 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A discovered session with the context needed to assign it an endpoint."""
+    """A discovered session, with its repository and parent processes. These determine its endpoint."""
 
     session: Session
     repo: str | None  # None if the session is outside all repositories known to gita.
