@@ -57,7 +57,7 @@ class RequestTracker:
         return responses.from_error(TesseraError())
 
     def reject_malformed(self, error: TesseraError, client: Any, writer: ResponseWriter) -> None:
-        """Respond to and log a request that could not be parsed."""
+        """Send an error response for a request that could not be parsed, and log the request."""
         request = Request("-", "-", Headers(()), client, writer)
         self.begin(request)
         response = self.failed(request, error)
@@ -74,10 +74,10 @@ class RequestTracker:
 
     @property
     def has_only_standard_headers(self) -> bool:
-        """Return True if the request id and the date are the only headers to add to a response.
+        """Return True if a response needs no extra headers except the request id and the date.
 
-        This is the case when CORS is off and the service is not stopping. Do not rely on the answer if part
-        of the request's body is unread.
+        This is the case when CORS is off and the service is not stopping. The answer is valid only for a
+        request whose body has been read in full.
         """
         return not (self.stopping or self._cors.is_on)
 

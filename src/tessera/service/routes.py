@@ -50,8 +50,8 @@ class Route(Struct, frozen=True):
     def target(self, method: str, fields: dict[str, str]) -> Target | None:
         """Return the operation for an HTTP method, or None. HEAD is treated as GET.
 
-        If the method has several operations, a flag in the query string (`fields`) chooses one. Such flags
-        are removed from `fields`.
+        `fields` is the parsed query string. If the method has several operations, a flag in `fields` selects
+        one. This call removes those flags from `fields`.
         """
         targets = self.targets.get("GET" if method == "HEAD" else method)
         if targets is None:

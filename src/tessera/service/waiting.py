@@ -119,11 +119,12 @@ class LongPolling:
         params: ClaimNext | ClaimTask,
         is_disconnected: Callable[[], bool],
     ) -> Any:
-        """Run a lite claim, which is a claim decided by an ordered log that third parties can verify.
+        """Run a lite claim. An ordered log decides which worker wins such a claim, so third parties can
+        verify it.
 
-        A public log can take seconds per claim. Lite claims therefore have a separate concurrency limit, so
-        that they do not delay ordinary claims. If the client disconnects, the lease is not released, because
-        the client will retry with the same idempotency key.
+        With a public log, a claim can take seconds. Lite claims therefore have their own concurrency limit,
+        so that they do not delay ordinary claims. If the client disconnects, it keeps the lease, because it
+        will retry with the same idempotency key.
         """
         if self._stopping:
             raise Unavailable("the service is stopping; try again shortly", definite=True)

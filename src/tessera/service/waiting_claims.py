@@ -60,8 +60,8 @@ class WaitingClaims:
     def mark(self, params: Claim) -> int:
         """Return how many notifications the claim's queues have received so far.
 
-        Read this count before the claim's first attempt and pass it to `wait`, which uses it to detect a
-        notification that arrived in between.
+        Call this before the claim's first attempt, and pass the count to `wait`. If the count has grown by
+        then, `wait` knows that the claim missed a notification.
         """
         return self._broadcasts + sum(self._notifications[queue] for queue in _queues(params))
 
@@ -141,10 +141,10 @@ class WaitingClaims:
             self._offer(group)
 
     def _offer(self, group: Group) -> None:
-        """Retry the first idle claim in `group`, a set of waiting claims that accept the same tasks.
+        """Retry one idle claim from `group`. A group holds the waiting claims that accept the same tasks.
 
-        If no claim can be retried now, try again when a running attempt finishes. That attempt may have read
-        the store before the new task became claimable, so it could miss the task.
+        If the group is busy with other attempts, retry when one of them finishes. Those attempts may miss the
+        new task, because they may have read the store too early.
         """
         if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):

@@ -68,8 +68,9 @@ def trouble(path: str, index: int) -> str | None:
 def unwritable_reason(path: str) -> str | None:
     """Return the reason why this user cannot write a store's files, or None.
 
-    Closing any descriptor of the database file drops all of this process's locks on it. So the check opens
-    that file only when no connection is using it, which is the case if there is no write-ahead log.
+    The check opens and closes one of the files. Closing the database file would drop all of this process's
+    locks on it. So the check uses the -wal or -shm file if there is one. If there is neither, no connection
+    is open, and the database file is safe to use.
     """
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):

@@ -93,11 +93,11 @@ def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:
 
 
 def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any]) -> None:
-    """Call `run` for each job in turn, and store the job's outcome.
+    """Call `run(job, verb, args)` for each job in turn, and store the result as the job's outcome.
 
-    If several jobs have the same operation and it has a batch version (`for_many`), call `run` only once for
-    them. It receives the first job, the batch version and the arguments of all the jobs. It returns a list
-    with one outcome per job, or a single outcome that they all share.
+    Some operations have a batch version (`for_many`). Several jobs of such an operation share one call:
+    `run(first_job, batch_version, (args_of_all_jobs,))`. That call returns a list with one outcome per job,
+    or one outcome for all of them.
     """
     if len(jobs) == 1:
         (job,) = jobs
@@ -116,8 +116,9 @@ def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any
 def grouped(jobs: list[Job]) -> list[tuple[Verb, list[Job]]]:
     """Group the jobs that can run as one call, and return `(operation, jobs)` pairs.
 
-    Jobs share a group if they have the same operation and it has a batch version (`for_many`). Every other
-    job is a group of its own. Grouping reorders jobs, which is safe because all the jobs are concurrent.
+    If an operation has a batch version (`for_many`), all its jobs form one group. Every other job gets a
+    group of its own. Grouping changes the order of the jobs. That is safe, because the jobs were submitted
+    concurrently.
     """
     if len(jobs) == 1:
         return [(jobs[0].verb, jobs)]

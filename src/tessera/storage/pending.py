@@ -48,8 +48,8 @@ class Pending:
     def take_callbacks(self) -> list[Callable[[], None]]:
         """Remove and return the callbacks of committed transactions.
 
-        The returned list is detached from this object, because a callback may run an operation that adds more
-        callbacks.
+        A callback may run an operation that adds more callbacks. Those go into a new list, not the returned
+        one.
         """
         due, self._due = self._due, []
         return due

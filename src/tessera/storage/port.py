@@ -54,13 +54,15 @@ class Transaction(Protocol):
         """
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
-        """Like `save_all`, but do not retry the operation if an execution changes nothing."""
+        """Run a write statement once for each of `rows`. Unlike `save_all`, a run may change no database
+        row.
+        """
 
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
-        """Update the queue's task counts: move `tasks` tasks from `old_state` to `new_state`.
+        """Update the queue's task counts after tasks have moved from `old_state` to `new_state`.
 
-        `old_state` is None for new tasks, and `new_state` is None for removed tasks. The counts are written
-        just before the commit.
+        `tasks` is how many tasks moved. `old_state` is None for new tasks, and `new_state` is None for
+        removed tasks. The counts are written just before the commit.
         """
 
     def event(
@@ -179,9 +181,11 @@ class Overdue(Exception):
     For example, a claim raises this to expire old leases before it picks a task. An operation may raise it
     only before its first write.
 
-    The arguments are the steps to run, in order. They run separately from the operation, so an expiry is
-    stored even if the request is then rejected. A step may find nothing left to do. After a rollback, the
-    engine may drop steps.
+    Each argument is a function that does one step of the work. The engine calls them in order, separately
+    from the operation. So a lease stays expired even if the claim is then rejected.
+
+    A step must cope with having nothing left to do. After a rollback, the engine may skip the remaining
+    steps.
     """
 
     def __init__(self, settle: OverdueStep, *more: OverdueStep) -> None:

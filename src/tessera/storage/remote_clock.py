@@ -11,9 +11,11 @@ from tessera.core.runtime import Runtime
 class Clock:
     """A thread-safe clock that follows the database's clock but never goes backwards.
 
-    It also never returns a time before the store's latest timestamp. If the database's clock jumps far back,
-    for example after a failover, this clock keeps running from its last value. After a small step back, this
-    clock stands still until the database's clock catches up, so that the two do not drift apart.
+    It also never returns a time before the store's latest timestamp.
+
+    If the database's clock goes back a little, this clock pauses until the database catches up. That keeps
+    the two clocks together. If the database's clock goes back a lot, for example after a failover, this clock
+    keeps running from its last value.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -38,4 +40,6 @@ class Clock:
 
 
 def _never() -> None:
-    """Return None. This replaces the test clock outside tests, so that the database's clock is used."""
+    """Return None, which means "use the database's clock". Tests supply a fake clock in place of this
+    function.
+    """

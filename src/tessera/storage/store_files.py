@@ -20,9 +20,9 @@ SIDECARS = ("-wal", "-shm", "-journal")  # suffixes of the files that SQLite kee
 
 @contextmanager
 def translate_os_errors() -> Iterator[None]:
-    """Convert `OSError` to an `Unavailable` error that tells the caller that nothing changed.
+    """Convert `OSError` to `Unavailable` with `definite=True`, which promises that nothing changed.
 
-    Use this only around code that changes nothing except temporary files.
+    So use this only around code that writes to temporary files, or does not write at all.
     """
     try:
         yield
@@ -131,10 +131,9 @@ def directory_of(file: str) -> Path:
 
 
 def move_into_place(name: str, file: str, *, replace: bool) -> None:
-    """Durably move the file `name`, which must already be synced, to the path `file`.
+    """Rename the file `name` to `file`, and make the rename durable. Sync the file's contents first.
 
-    If `replace` is False and `file` exists, raises `InvalidRequest`. That includes a file created since the
-    caller last checked.
+    With `replace=False`, raises `InvalidRequest` if `file` exists, even if it appeared a moment ago.
     """
     if replace:
         os.replace(name, file)

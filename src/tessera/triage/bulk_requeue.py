@@ -1,9 +1,9 @@
 """Split a requeue of many tasks into transactions, in an order that keeps their workflow intact.
 
-A requeue replaces each task with a new task, its successor. A successor can only wait for other successors
-that already exist. Failed children and dependencies must therefore be requeued no later than the tasks that
-wait for them. Otherwise a worker could claim the waiting task between two transactions, and run it without
-the results that it needs.
+A requeue replaces each task with a new task, its successor. Suppose that task A waits for task B, which is a
+failed child or dependency. A's successor can wait for B's successor only if that one already exists. So B
+must be requeued before A, or in the same transaction. Otherwise a worker could claim A's successor between
+two transactions, and run it without B's result.
 """
 
 from __future__ import annotations

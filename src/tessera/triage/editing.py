@@ -53,7 +53,9 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     brief = None if bytes(request.brief) == bytes(NULL) else briefs.accepted(request.brief, "brief")
     given = [name for name in FIELDS if getattr(request, name) is not None] + ["brief"] * (brief is not None)
     if bool(given) == (request.undo is not None):
-        raise InvalidRequest(f"specify either fields to edit ({', '.join(FIELDS)}, brief) or undo")
+        raise InvalidRequest(
+            f"specify either undo or the fields to edit ({', '.join(FIELDS)}, brief), not both"
+        )
     change_id = request.change_id or new_id(tx, runtime)
     target = None if request.queue is None else tasks.accessible_queue(tx, caller, request.queue)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_edit)
@@ -124,9 +126,10 @@ def _edit(
 
 
 def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> list[Edit]:
-    """Filter out the edits that would get a task cancelled before its delay ends.
+    """Return the edits that leave the task time to start.
 
-    Report them in `passed_over`, and return the other edits.
+    Skip an edit if the task's deadline would come before its delay ends. Report skipped edits in
+    `passed_over`.
     """
     for edit in edits:
         start, end = edit.after.not_before, edit.after.cancel_at
@@ -139,10 +142,9 @@ def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> l
 
 
 def _instant(tx: Transaction, seconds: float | None, before: int | None) -> int | None:
-    """Return the time that is `seconds` from now.
+    """Return the new value of a time field: `seconds` from now.
 
-    Returns None if `seconds` is 0, which clears the time. Returns the old time, `before`, if `seconds` is
-    None.
+    `seconds=0` clears the field and returns None. `seconds=None` keeps the old value, `before`.
     """
     if seconds is None:
         return before
@@ -182,9 +184,10 @@ def _restored(
 def _where_allowed(
     tx: Transaction, caller: Caller, edits: Sequence[Edit], passed_over: dict[str, str]
 ) -> list[Edit]:
-    """Filter out the edits that move a task to a queue that the caller may not use.
+    """Return the edits that the caller is allowed to make, and report the others in `passed_over`.
 
-    Tasks also cannot move into or out of a workspace's queue. Skipped edits are reported in `passed_over`.
+    To move a task, the caller needs access to the new queue. No task can move into or out of a workspace's
+    queue.
     """
     allowed = []
     for edit in edits:

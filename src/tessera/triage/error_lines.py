@@ -129,9 +129,9 @@ def _messages(lines: list[str]) -> list[str]:
 
 
 def _with_continuation(lines: list[str], number: int) -> str:
-    """Return the line at index `number`.
+    """Return the line at index `number`, joined with the lines that continue it.
 
-    If it only introduces details, as `Error: 400 {` does, append the lines that hold those details.
+    For example, `Error: 400 {` is joined with the details on the following lines.
     """
     first, *following = lines[number : number + 1 + _CONTINUATION_LINES_MAX]
     if not following or not _CONTINUES.search(first):

@@ -92,10 +92,10 @@ def _general(text: str) -> str:
 
 
 def _without_ids(text: str) -> str:
-    """Replace each id in `text` with the number 0, so that ids later get the same placeholder as numbers.
+    """Replace each id in `text` with 0. A later step then gives ids and numbers the same placeholder.
 
-    A short hash sometimes consists of digits only, and then looks like a number. With separate placeholders,
-    two occurrences of the same error could get different signatures.
+    They must share a placeholder because a short hash can look like either: compare `4f2a9c1` and `4829171`.
+    Otherwise the same error could get two different signatures.
     """
     return _IDS.sub(lambda found: "0" if not found["word"] or _is_random(found[0]) else found[0], text)
 

@@ -85,9 +85,9 @@ class TaskScan:
         return int(self._tx.one("count_tasks_of", **self._lanes()).value)
 
     def after(self, last: int | None) -> Iterator[TaskRow]:
-        """Yield matching tasks up to the scan limit, starting after the task with row id `last`.
+        """Yield the matching tasks that come after the row id `last`, and stop at the scan limit.
 
-        Afterwards, `ended` is true if no tasks are left to scan.
+        Sets `self.ended` if the scan runs out of tasks.
         """
         size, step = _FIRST_CHUNK, VERIFY_BYTES_PAGE if self._words else _CHUNK
         while self.scanned < TASKS_SCANNED_MAX and self._bytes < TEXT_SCANNED_BYTES_MAX:
@@ -156,10 +156,10 @@ class TaskScan:
         return self._error is None or self._error in (row.last_error or "").casefold()
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
-        """Return the dead tasks whose error has the cause id `cause`. Similar errors share a cause id.
+        """Return the dead tasks whose error belongs to the group `cause` (see `cause_of`).
 
-        Also include the dead tasks that an open alert lists under `cause`. Earlier releases computed cause
-        ids differently, so an old alert's id may no longer match its tasks' errors.
+        Also return the dead tasks that an open alert lists under that id. The alert may come from an earlier
+        release, which computed different ids for the same errors.
         """
         dead = [row for row in rows if row.state == DEAD]
         others = {row.serial for row in dead if cause_of(row.last_error) != cause}

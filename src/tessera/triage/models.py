@@ -264,10 +264,10 @@ class Dismissed(Answer, frozen=True):
 class Undone(Answer, frozen=True):
     """The result of undoing a bulk change.
 
-    Undoing a requeue cancels the new tasks, which `cancelled` lists. Undoing a cancel requeues the tasks, and
-    `requeued` maps their old ids to the new ids. `recalled` lists the tasks that are no longer dismissed.
-    `restored` lists the tasks whose edits were reverted. `passed_over` gives the reason for each skipped
-    task.
+    After undoing a requeue, `cancelled` lists the new tasks, which are now cancelled. After undoing a cancel,
+    `requeued` maps each cancelled task's id to the id of its replacement. After undoing a dismissal,
+    `recalled` lists the tasks. After undoing an edit, `restored` lists them. `passed_over` gives the reason
+    for each skipped task.
     """
 
     cancelled: list[str]
@@ -352,7 +352,10 @@ class Workers(Answer, frozen=True):
 
 
 class AskCosts(Model, frozen=True):
-    """A request for the costs of model jobs, optionally filtered by queue or by registration time."""
+    """A request for the costs of model jobs, optionally limited to one queue or one period.
+
+    `since` and `until` refer to the time when a job was registered.
+    """
 
     queue: Name | None = None
     since: Instant | None = None
@@ -369,10 +372,12 @@ class Cost(Answer, frozen=True):
 
 
 class Costs(Answer, frozen=True):
-    """The costs of model jobs by queue, worker and model (highest first) and by UTC day (latest first).
+    """The costs of model jobs, broken down by queue, worker, model and UTC day.
 
-    `looked` is the number of jobs included. `whole` is false if there were too many jobs and only the newest
-    were included. `tokens` adds up the reported usage, excluding tasks that retention has removed.
+    `days` starts with the latest day. The other lists start with the highest cost. `looked` is the number of
+    jobs included. `whole` is false if there were too many jobs, so that only the newest were included.
+
+    `tokens` is the total token usage that the jobs reported. It leaves out old tasks that have been removed.
     """
 
     total_usd: float

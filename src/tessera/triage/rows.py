@@ -28,10 +28,9 @@ class DoneInMinute(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that someone may already have dealt with.
+    """A dead task that was dismissed, was requeued, or was itself created by a requeue.
 
-    Either it was dismissed, and `cancel_reason` is set, or it is part of a chain of requeues. `name` is the
-    name of the task's queue.
+    `cancel_reason` is set if it was dismissed. `name` is the name of the task's queue.
     """
 
     name: str
@@ -42,8 +41,8 @@ class HandledDead(Row, frozen=True):
 class EditRow(Row, frozen=True):
     """A task's values before an edit, saved so that the edit can be undone.
 
-    `brief` and `title` are set only if the edit changed them. `edited_since` is nonzero if the task was
-    edited again afterwards, unless those later edits were undone.
+    `brief` and `title` are set only if the edit changed them. `edited_since` is nonzero if the task has a
+    later edit that was not undone.
     """
 
     serial: int

@@ -88,10 +88,9 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Return True if one SQL condition can recheck this query for many sets of parameters.
+    """Return True if `Prepared.each_is_now` can check many runs of this query in one SQL condition.
 
-    `Prepared.each_is_now` builds that condition. It does not work if the query's `limit` or `offset` is a
-    parameter.
+    It cannot if the query's `limit` or `offset` is a parameter.
     """
     return _PAGING_PARAMETER.search(statement.text) is None
 

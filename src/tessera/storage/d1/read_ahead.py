@@ -94,8 +94,8 @@ class ReadAhead:
     def _note_request(self, field: str, value: object) -> None:
         """Walk a request and collect the lists that the operation may loop over.
 
-        All structs of one type go into one list. Integers and strings from list fields go into one list per
-        field name.
+        Structs are grouped into lists by their type. Integers and strings are grouped by the name of the list
+        field that holds them, such as `task_ids`.
         """
         if isinstance(value, Struct):
             self._lists[type(value)].append(value)
@@ -110,7 +110,10 @@ class ReadAhead:
 
 
 class _Items:
-    """A list viewed as a table. Structs give one column per field, and plain values give a single column."""
+    """A list whose values can be looked up by column.
+
+    A list of structs has one column per struct field. A list of plain values is a single column.
+    """
 
     def __init__(self, items: list[Any]) -> None:
         self._columns: dict[str, Sequence[object]] = {"": items}
@@ -120,7 +123,7 @@ class _Items:
             )
 
     def columns_with(self, values: Sequence[object], name: str | None) -> list[Sequence[object]]:
-        """Return the columns that contain all of `values`. With a `name`, only that column qualifies."""
+        """Return the columns that contain all of `values`. If `name` is given, check only that column."""
         return [
             column
             for field, column in self._columns.items()
@@ -135,10 +138,10 @@ def _item(value: object) -> object:
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
-    """Yield the reads that a loop over `items` would make, starting from the current read.
+    """Yield one copy of `read` for each of `items`, as a loop over them would read.
 
-    Each one is a copy of `read` with one item's values as parameters. `varying` lists the positions of the
-    parameters to replace.
+    In each copy, the item's values replace the parameters at the positions in `varying`. The first copy is
+    for the item that `read` itself uses. If `read` uses none of the items, yield nothing.
     """
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:

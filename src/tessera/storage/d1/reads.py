@@ -98,11 +98,12 @@ class Reads:
                 self._request(wanted)
 
     def repeat(self, earlier: Reads, guessed: Iterable[Read]) -> None:
-        """Prefetch the reads of the `earlier` attempt, so that a retried query needs only one round trip.
+        """Prefetch everything that the `earlier` attempt read, so that the retry needs only one round trip.
 
-        One round trip matters because a write between two round trips would make the retry fail too. Some
-        reads take the current time as a parameter. The retry keeps using the earlier attempt's time for those
-        reads, so that they match what was prefetched.
+        With two round trips, another write could come between them and make the retry fail too.
+
+        Some reads take the current time as a parameter. For those reads, the retry uses the time of the
+        earlier attempt. Otherwise they would not match the prefetched reads.
         """
         self._earlier = earlier
         self.prefetch([*guessed, *earlier.used_reads])
@@ -129,10 +130,10 @@ class Reads:
             raise self._failure
 
     def _earlier_equivalent(self, read: Read) -> Read:
-        """Return the previous attempt's version of `read`, or `read` itself if there is none.
+        """Find the same read in the previous attempt and return it. If there is none, return `read`.
 
-        Timestamp parameters move forward between attempts. If this attempt began 5 ms later, a read with the
-        timestamp T + 5 ms matches the earlier read with T. All other parameters must be equal.
+        The parameters must be equal, except that timestamps differ by the time between the attempts. For
+        example, if this attempt began 5 ms later, the timestamp T + 5 ms matches the earlier T.
         """
         if self._earlier is None or not self._now:
             return read
@@ -241,9 +242,10 @@ class Reads:
         return Part(f"(select {value} from ({text}) limit 1)", self._values(of.read))
 
     def _known(self, read: Read, found: dict[Read, list[Any]]) -> Read | None:
-        """Return a copy of `read` with each `ColumnOf` parameter replaced by the value that it refers to.
+        """Return a copy of `read` with its `ColumnOf` placeholders filled in.
 
-        Return None if a `ColumnOf` refers to a read that returned no row.
+        Each placeholder takes its value from the result of another read. Return None if that read found no
+        row.
         """
         values: list[object] = []
         for value in read.values:

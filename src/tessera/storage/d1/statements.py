@@ -205,10 +205,11 @@ class Prepared:
         return f"(select total({self.row_size}) from ({self.text}))"
 
     def is_now(self, limit: int = -1, offset: int = 0) -> str:
-        """Return an SQL expression that condenses this query's rows into one string, to detect changes.
+        """Return an SQL expression that reruns this query and turns its rows into one string.
 
-        Each row becomes a fingerprint, which is a string built from `compared_columns`. The expression sorts
-        the fingerprints, applies `limit` and `offset`, and joins them. It is null if there are no rows.
+        Comparing the string with an earlier one shows whether the rows have changed. Each row contributes a
+        fingerprint, which is its `compared_columns` joined by commas. The fingerprints are sorted, sliced by
+        `limit` and `offset`, and joined. The result is null if there are no rows.
         """
         fingerprint = " || ',' || ".join(
             _FINGERPRINT[self._compared_as[field]].format(field) for field in self.compared_columns
@@ -219,11 +220,12 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return an SQL condition that repeats several earlier reads and is true if no result has changed.
+        """Return an SQL condition that is true if several earlier runs of this query would still give the
+        same rows.
 
-        All the reads use this query, each with its own parameter values. The condition takes one parameter, a
-        JSON array with an entry per read: `[value, value, ..., expected]`. `expected` is the string that the
-        `is_now` expression should produce.
+        The condition takes one parameter: a JSON array with one entry per run. An entry looks like `[param1,
+        param2, ..., expected]`, where `expected` is the string that `is_now` should produce for those
+        parameters.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
@@ -232,7 +234,9 @@ class Prepared:
         )
 
     def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
-        """Return the sorted fingerprints of `rows_read`, as `is_now` would compute them in SQL."""
+        """Return one fingerprint string per row of `rows_read`, sorted. `is_now` computes the same strings in
+        SQL.
+        """
         fields = [(field, self._compared_as[field]) for field in self.compared_columns]
         return sorted(
             ",".join(_fingerprint(getattr(row, field), how) for field, how in fields) for row in rows_read
@@ -375,25 +379,25 @@ def prepared() -> Mapping[str, Prepared]:
 
 
 def bind_named(name: str, /, **params: object) -> BoundStatement:
-    """Bind named parameters to a statement of the catalogue."""
+    """Look up the statement `name` and bind `params` to it."""
     statement = prepared()[name]
     return bind_values(statement.text, statement.bind(params))
 
 
 @cache
 def _for_one_row() -> Mapping[str, Prepared]:
-    """Return the SQLite version of each statement that writes many rows at once on D1.
+    """Return single-row versions of D1's multi-row write statements, keyed by name.
 
-    The SQLite version writes one row.
+    They are the statements that the SQLite engine uses.
     """
     return {name: Prepared(catalogue.stores()[name]) for name, entry in prepared().items() if entry.as_rows}
 
 
 def for_one_row(name: str, values: Sequence[object]) -> BoundStatement:
-    """Bind `values` to the write statement `name`, to write one row.
+    """Return the write statement `name`, bound to the `values` of one row.
 
-    Give `values` in the order of `prepared()[name].params`. If that statement writes many rows at once, its
-    single-row SQLite version is used instead, and the values are reordered to match.
+    Give `values` in the order of `prepared()[name].params`. For a multi-row statement, this uses the
+    single-row version from SQLite and reorders the values to match.
     """
     statement = prepared()[name]
     if statement.as_rows:

@@ -60,8 +60,8 @@ class Writer:
     def _try(self, jobs: list[Job]) -> bool:
         """Try to run jobs in a shared batch. Return True if every job now has an outcome.
 
-        Otherwise, remove the finished jobs from the `jobs` list and return False. The remaining jobs have had
-        no effect.
+        If this returns False, it leaves only the unfinished jobs in the `jobs` list. Those jobs have changed
+        nothing in the database.
         """
         left, again, backoff = jobs, list[Read](), self._database.backoff()
         for _ in range(_TRIES_TOGETHER):
@@ -179,8 +179,9 @@ class Writer:
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run an operation and return its outcome.
 
-        If the operation raises `Overdue`, process the overdue work in this batch. If that writes anything,
-        return `AGAIN` so that the operation is retried in the next batch.
+        If the operation raises `Overdue`, do the overdue work in this batch. The operation cannot see that
+        work's writes until the batch commits. So if there are any, return `AGAIN` to retry the operation in
+        the next batch.
         """
         backlog, job.backlog = job.backlog, None
         passed_over = set() if backlog is None else backlog.passed_over
@@ -277,7 +278,9 @@ class Writer:
             yield bind_named("sweep_marks")
 
     def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
-        """Yield the reads that the commit must repeat. If any result has changed, the commit must fail."""
+        """Yield the reads to recheck at commit time. If one of them now returns different rows, the commit
+        fails.
+        """
         for entry in decided:
             for read in entry.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:
@@ -308,10 +311,10 @@ class Writer:
             yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
     def _was_committed(self) -> bool:
-        """Return whether the last batch was committed.
+        """Return True if the last batch was committed.
 
-        If it was not, this call also ensures that it never will be. Raises `Unavailable` if the database does
-        not respond in time.
+        The batch may still be on its way to D1, so this call first blocks it from committing late. Raises
+        `Unavailable` if the database does not respond in time.
         """
         mark = dict(writer=self._name, number=self._number)
         try:

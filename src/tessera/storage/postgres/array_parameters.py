@@ -15,9 +15,9 @@ import psycopg
 
 
 def arrays_of(rows: Sequence[tuple[object, ...]]) -> tuple[str | None, ...]:
-    """Return one array literal per column of `rows`, which must not be empty.
+    """Return one array literal per column of `rows`. There must be at least one row.
 
-    An all-null column is sent as NULL, which `unnest` pads with nulls.
+    A column that holds only nulls becomes a plain NULL. In SQL, `unnest` fills that column with nulls again.
     """
     return tuple(map(_array, zip(*rows, strict=True)))
 

@@ -19,7 +19,7 @@ from tessera.storage.postgres.statements import PendingResult, Pipeline
 
 
 class Batching:
-    """A connection, with the queued writes, cached reads and locks of its open transaction."""
+    """A connection and the state of its open transaction: queued writes, cached reads and held locks."""
 
     def __init__(self, database: Database) -> None:
         self.database = database

@@ -128,7 +128,9 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
 
 
 def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[RV]:
-    """Wrap a psycopg wait generator so that it calls `on_silence` while the server sends nothing."""
+    """Wrap one of psycopg's I/O generators. Call `connection.on_silence` each time a wait passes with no
+    data.
+    """
     silent, ready = 0.0, None
     while True:
         try:
@@ -330,7 +332,7 @@ def conflict_of(error: Exception) -> Exception:
 def translate_error(error: Exception) -> TesseraError:
     """Convert an unexpected exception to the error that the caller sees.
 
-    The failed operation must not have changed anything.
+    Call this only if the failed operation changed nothing.
     """
     if isinstance(error, psycopg.DataError) and _is_of_nul(error):
         return InvalidRequest("a string contains U+0000, which PostgreSQL cannot store: remove it")

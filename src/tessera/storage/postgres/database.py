@@ -69,11 +69,11 @@ class Database:
         self._check_pooler()
 
     def _check_pooler(self) -> None:
-        """Raise `Unavailable` if a pooler lets its clients take turns on a single server connection.
+        """Raise `Unavailable` if a transaction-mode pooler serves all its clients from one server connection.
 
-        A pooler in transaction mode does this, so its clients would share settings, prepared statements and
-        subscriptions. The check opens a second connection while the first is idle, and tests whether both get
-        the same session. `connect` detects pools with several server connections.
+        Those clients would share settings, prepared statements and subscriptions. To detect this, open a
+        second connection while the first is idle, and see whether both get the same session. `connect`
+        already detects a pooler that has several server connections.
         """
         connection, session = self._spare[0]
         if connection.info.backend_pid == session.process:
@@ -98,9 +98,9 @@ class Database:
         connection.cursor_factory, connection.prepare_threshold = psycopg.RawCursor, 0
 
     def read_clock(self) -> None:
-        """Set this process's clock from the database's clock. It then keeps running between queries.
+        """Set this process's clock to the database's time. The local clock keeps running between queries.
 
-        The newest timestamp stored in the tables is ignored here, because each transaction checks it.
+        This does not look at the store's latest timestamp. Each transaction does that itself.
         """
         scripted: dict[str, object] = {"scripted": self.clock.scripted()}
         opening = self.prepared["opening"].one(self._spare[0][0].execute, scripted)

@@ -62,8 +62,8 @@ class Disk:
     ) -> None:
         """Wait until the data that a transaction read is durable. Call this if `is_safe` returned False.
 
-        Reads can succeed even while no standby responds. If the store has not changed since a standby last
-        confirmed a commit, the data is already durable.
+        A read does not always need a working standby. If nothing was written since a standby last confirmed a
+        commit, the data is already durable and this call succeeds.
         """
         marks = wal_position.only().marks
         is_known = marks is not None and marks == self._safe_marks
@@ -101,9 +101,10 @@ class Disk:
                 self._safe_marks = reached.marks
 
     def expects_confirmation(self, opening: Opening) -> bool:
-        """Return False if commits need confirmation from a standby, but no standby seems available.
+        """Return True if a commit is likely to be confirmed, or needs no confirmation.
 
-        In that case, call `confirm` before committing any writes.
+        False means that a standby must confirm each commit, but none seems to be available. Call `confirm`
+        before committing any writes in that case.
         """
         self._confirms_unseen = self._confirms_unseen and bool(opening.unseen)
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))
@@ -142,9 +143,9 @@ class Disk:
             connection.on_silence = usual
 
     def _end_wait(self, waiting: Connection) -> None:
-        """Cancel the `waiting` connection's wait for a standby.
+        """Make the connection `waiting` stop waiting for a standby.
 
-        This uses a second connection, because libpq's own cancel request has no timeout.
+        The request goes through a second connection, because libpq's own cancel request has no timeout.
         """
         try:
             connection, _ = connect(self._dsn)
@@ -152,5 +153,5 @@ class Disk:
                 connection.execute(ENGINE["end_wait"].text, [waiting.process])
         except (TesseraError, psycopg.Error) as error:
             raise psycopg.OperationalError(
-                "could not stop waiting for a standby to confirm the commit"
+                "no standby confirmed the commit, and the wait could not be cancelled"
             ) from error

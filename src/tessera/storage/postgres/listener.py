@@ -26,9 +26,9 @@ log = logging.getLogger("tessera.storage")
 class Listener:
     """A thread that passes commit notifications to a callback.
 
-    The thread also calls the callback with `EVERYTHING`, which means that any data may have changed. It does
-    so when it may have missed a notification, and after a few seconds of silence. A transaction-mode pooler
-    delivers no notifications, so with one the callback would get only these periodic calls.
+    If it may have missed a notification, it passes `EVERYTHING`, which means that any data may have changed.
+    It also passes `EVERYTHING` after a few seconds without notifications. This is a fallback for a
+    transaction-mode pooler, which delivers no notifications.
     """
 
     def __init__(self, database: Database, callback: Callable[[CommitSummary], None]) -> None:

@@ -93,7 +93,10 @@ def is_part(connection: psycopg.Connection[Any]) -> bool:
 def _require_empty(connection: psycopg.Connection[Any]) -> None:
     """Raise `Unavailable` if the current schema is missing or contains another program's tables."""
     if _scalar(connection, "select current_schema()") is None:
-        raise Unavailable("no schema in the database role's search_path exists", definite=True)
+        raise Unavailable(
+            "the database role's search_path names no existing schema: create the schema or fix search_path",
+            definite=True,
+        )
     if _tables(connection):
         raise Unavailable(
             "this database contains other tables and no Tessera store: create a dedicated database",

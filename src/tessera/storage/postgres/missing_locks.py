@@ -24,7 +24,10 @@ class Unlocked(Exception):
 
 
 class MissingLocks:
-    """The locks that an operation needed but did not hold. True if the operation must run again."""
+    """The locks that an operation needed but did not hold.
+
+    An instance is truthy if the operation must run again.
+    """
 
     __slots__ = ("_stop_early", "not_before", "serials", "statements")
 
@@ -38,11 +41,12 @@ class MissingLocks:
         return bool(self.serials or self.statements or self.not_before)
 
     def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Record tasks that force the operation to run again.
+        """Record that the operation must run again, because it read tasks that were unlocked or too new.
 
-        `serials` are the row numbers of tasks that it read without a lock. If a task was changed after the
-        transaction's timestamp, `not_before` is the time of that change, and the next run must not use an
-        earlier timestamp. Otherwise `not_before` is 0.
+        `serials` are the row numbers of the unlocked tasks.
+
+        A task is too new if it changed after the transaction's timestamp. `not_before` is the time of that
+        change, or 0 if no task is too new. The next run gets a timestamp of at least `not_before`.
         """
         self.serials.update(serials)
         self.not_before = max(self.not_before, not_before)

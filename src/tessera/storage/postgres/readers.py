@@ -122,10 +122,10 @@ class Readers:
                 self._slots += 1
 
     def _take(self) -> Pipeline | None:
-        """Return an idle connection. If there is none, reserve a slot in the pool and return None.
+        """Return an idle connection, or None if the caller must open a new one.
 
-        The caller must then open a new connection. Idle connections come first, so that queries still run
-        when the server accepts no more connections.
+        None means that a slot in the pool is now reserved for the new connection. Idle connections are
+        preferred, so that queries still run when the server accepts no more connections.
         """
         with self._changed:
             free = self._changed.wait_for(

@@ -124,7 +124,9 @@ class Pipeline:
         return queued
 
     def _results(self, expected: int) -> PQGen[list[list[PGresult]]]:
-        """Send the queued commands and return their results, plus a final one for the sync point."""
+        """Send the queued commands and return their results. An extra last result marks the end of the round
+        trip.
+        """
         found: list[list[PGresult]] = yield from generators.pipeline_communicate(self._pg, self._commands)
         yield from generators.send(self._pg)  # send what did not fit in the socket
         while len(found) <= expected:

@@ -192,10 +192,11 @@ class PostgresTarget(_Endpoint):
                     copy.write_row(row if table.name == "meta" else self.kept(table, row))
 
     def kept(self, table: Table, row: Row) -> Row:
-        """Return a row as PostgreSQL would store it. PostgreSQL text cannot contain U+0000.
+        """Return a row as PostgreSQL would store it.
 
-        U+0000 is removed from text, just as it is removed from requests. The exception is a result's error
-        text, which is hex-encoded instead, because changing it would invalidate the result's receipt.
+        PostgreSQL text cannot contain U+0000, so that character is removed, as it is from requests. The
+        `error` column of `results` is hex-encoded instead. Removing a character there would invalidate the
+        result's receipt.
         """
         if not any(isinstance(value, str) and "\0" in value for value in row):
             return row

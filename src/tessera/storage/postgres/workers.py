@@ -152,8 +152,8 @@ class WorkerPool:
     def _next(self, runner: Runner) -> list[Job] | None:
         """Wait for the next batch of jobs. Return None once the pool is closed and empty.
 
-        Return an empty list to tell this thread to connect first. That happens when it has no connection and
-        a connected thread can take the jobs instead.
+        An empty list means that this thread must connect first. It is returned only if another thread is
+        already connected and can take the jobs.
         """
         with self._changed:
             while not (self._queue and (self._working == 0 or self._is_late())):
@@ -173,8 +173,8 @@ class WorkerPool:
     def _is_late(self) -> bool:
         """Wait briefly, then return True if this thread should start taking jobs.
 
-        That is the case if the job queue is stalled or long, or if no other thread is working any more. Only
-        one thread waits here at a time, and any other thread gets False immediately.
+        It should if the queue is long, if the queue has stopped moving, or if no other thread is still
+        working. If another thread is already waiting in this method, return False immediately.
         """
         if self._has_standby:
             return False
@@ -189,7 +189,11 @@ class WorkerPool:
 
 
 def _cause_of(loss: Exception) -> Exception:
-    """Return the underlying error if the connection was lost because the server is read-only, else `loss`."""
+    """Return the error to report for a lost connection.
+
+    That is normally `loss` itself. If a "read-only transaction" error caused the loss, return that error
+    instead.
+    """
     return loss.__cause__ if isinstance(loss.__cause__, psycopg.errors.ReadOnlySqlTransaction) else loss
 
 
@@ -217,9 +221,10 @@ class Runner:
         return self.is_connected
 
     def blocked_claims(self, jobs: list[Job]) -> list[Job]:
-        """Return the claims among `jobs` that found no task, possibly because the tasks were locked.
+        """Return the claims in `jobs` that may have come back empty only because tasks were locked.
 
-        The list is empty unless the last transaction skipped locked tasks.
+        If the last transaction skipped locked tasks, these are all the claims that got no task. Otherwise
+        there are none.
         """
         empty = self._database.hints.empty_results
         return [job for job in jobs if isinstance(job.outcome, empty)] if self._writer.passed_over else []

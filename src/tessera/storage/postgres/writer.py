@@ -204,10 +204,11 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Run `step` (an operation or a piece of overdue work), locking every row that it reads.
+        """Run `step`, and make sure that every row it reads is locked.
 
-        If the step reads unlocked rows, lock them and run the step again. This takes at most three runs,
-        however many rows there are, unless other transactions change which rows the step needs.
+        `step` is an operation or a piece of overdue work. If it reads unlocked rows, lock them and run it
+        again. Three runs are enough for any number of rows. More are needed only if other transactions change
+        which rows the step reads.
         """
         tx = self._transaction
         for run in range(RELOCKS_MAX):
@@ -228,7 +229,11 @@ class Writer(Batching):
         raise LostRace("locks")
 
     def _commit(self) -> None:
-        """Write the task counts and the `marks` row, check all writes, append the events and commit."""
+        """Finish the transaction and commit it.
+
+        Before the commit, write the task counts and the commit marker, check that the writes succeeded, and
+        append the events.
+        """
         events = self.pending.events
         wrote = self._has_written()
         if wrote:

@@ -119,9 +119,9 @@ class Checkpointer:
     def _is_read_only(self) -> bool:
         """Return True if the disk no longer accepts writes.
 
-        Otherwise, prepare for that case. A SQLite reader needs an entry in the -shm file (a read mark) that
-        points to the end of the WAL. Write one now if it is missing, so that queries still work if the disk
-        becomes read-only.
+        While the disk is still writable, this also makes sure that queries will work if it becomes read-only.
+        A SQLite reader needs a read mark, which is an entry in the -shm file that points to the end of the
+        WAL. If that mark is missing, this method writes it.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:
@@ -146,9 +146,9 @@ class Checkpointer:
     def _catch_up(self) -> None:
         """Sync the database file and run a checkpoint now, so that the coming WAL restart is quick.
 
-        SQLite itself syncs that file only when a checkpoint has copied the whole WAL. Under constant writes,
-        a passive checkpoint never gets that far. The restart would then have to sync everything, and writers
-        would wait for it.
+        SQLite syncs the database file only after a checkpoint has copied the whole WAL. Under constant
+        writes, a passive checkpoint never copies all of it. Without this call, the restart would have to sync
+        everything while writers wait.
         """
         for _ in range(_CATCH_UPS):
             try:
@@ -174,8 +174,8 @@ class Checkpointer:
     def _restart_wal(self, mode: int, wait_ms: int) -> None:
         """Run a checkpoint that makes SQLite reuse the WAL from the beginning.
 
-        Each attempt blocks writers. If a reader prevents the restart, later attempts therefore back off
-        exponentially.
+        A reader can make this fail. Each attempt blocks writers, so the pause before the next attempt doubles
+        after each failure.
         """
         self._catch_up()
         self._connection.set_busy_timeout(wait_ms)

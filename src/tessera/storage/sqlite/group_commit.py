@@ -50,10 +50,11 @@ class GroupCommit:
     def join(self, waiter: Waiter, seconds: float = -1) -> bool:
         """Wait in the queue. Return True if this thread has become the leader, which runs the waiting jobs.
 
-        The leader may call `take` and must call `leave`.
+        The leader may call `take` and must call `leave`. False means that another thread has run this
+        thread's job.
 
-        Return False if another thread has run this thread's job. A waiter that has no job wants exclusive
-        access. It gets False if `seconds` pass first (-1 means no timeout).
+        To get exclusive access, join with a waiter that has no job. False then means that the wait timed out
+        after `seconds` (-1 means no timeout).
         """
         with self._mutex:
             if self._leader is None:
@@ -71,10 +72,10 @@ class GroupCommit:
         return self._leader is waiter
 
     def take(self, leader: Waiter, seconds: float) -> list[Waiter]:
-        """Take a batch of waiting entries off the queue. The leader must run their jobs and then wake them.
+        """Remove a batch of waiters from the queue. The leader must run their jobs and then wake them.
 
-        If the queue is shorter than the last batch, wait for it to reach that size. Stop waiting if no thread
-        arrives for `seconds`. The batch ends before the first entry that wants exclusive access.
+        First wait until there are as many waiters as in the last batch, or until no thread has arrived for
+        `seconds`. A waiter that wants exclusive access stays in the queue, and so do the waiters behind it.
         """
         if len(self._waiting) < self._last_followers:
             self._wait(seconds)
@@ -87,9 +88,9 @@ class GroupCommit:
         return leader.others
 
     def leave(self, waiter: Waiter) -> None:
-        """Leave the queue. If the entry is the leader, promote the next waiting thread.
+        """Leave the queue. If `waiter` is the leader, make the next waiting thread the leader.
 
-        Safe to call again after an interrupt, to finish what the first call left undone.
+        If this call is interrupted, it is safe to call it again.
         """
         with self._mutex:
             if self._leader is waiter:

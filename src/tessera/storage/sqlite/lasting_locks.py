@@ -198,12 +198,13 @@ class LastingLocks:
         """Release the locks, close the last connection, then close the files.
 
         When SQLite closes a store, it removes the -wal and -shm files unless another process has the store
-        open. For that check to work, this method does two things first:
+        open. SQLite finds that out from the file locks, so this method does two things first:
 
         - It retakes SQLite's own POSIX locks, in case they were lost.
-        - It releases our locks, which SQLite would mistake for another process's.
+        - It releases our locks, because SQLite would think that another process holds them.
 
-        Closing our descriptors might not release the locks, because a new child process may still share them.
+        Our locks must be released explicitly. Closing the files is not enough if a new child process still
+        shares the descriptors.
         """
         for file, span in ((self._store, _OPEN), (self.index, _INDEX)):
             if file is not None:
@@ -310,10 +311,11 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
 
 
 def name_lock_offset(path: str) -> int:
-    """Return the offset of a byte in the database file that stands for the -shm file next to `path`.
+    """Return the offset of the byte that a process locks to show which -shm file it uses.
 
-    Each process locks this byte. The offset comes from the -shm file's inode, so a process that opened the
-    store under another name locks a different byte and can be detected.
+    The byte is in the database file, and its offset is a hash of the -shm file's inode. A process that opens
+    the store under another name gets another -shm file. It therefore locks a different byte, which other
+    processes can detect.
     """
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))
@@ -345,7 +347,10 @@ def _is_free(file: int, span: tuple[int, int]) -> bool:
 
 
 def _fcntl(command: int | None, file: int, flock: bytes) -> bytes | None:
-    """Run an `fcntl` lock command. Return None on conflict, and report success if locks are unsupported."""
+    """Run an `fcntl` lock command. Return None if another process holds a conflicting lock.
+
+    If the system does not support these locks, act as if the command succeeded.
+    """
     try:
         return fcntl.fcntl(file, command, flock) if command else _LEAVE
     except OSError as error:

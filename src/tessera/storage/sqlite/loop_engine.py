@@ -4,18 +4,21 @@ A turn is one iteration of the event loop. Operations that arrive during a turn 
 turn, in the open transaction. While another process holds the write lock, operations stay queued and the loop
 keeps running.
 
-On a fast disk, the transaction stays open as long as each turn brings several more operations. The loop then
-commits, syncs and responds by itself, which is cheaper than sharing the interpreter with a sync thread.
+On a fast disk, the transaction stays open as long as each turn brings several more operations. Then the
+loop's own thread commits, syncs and responds. A separate sync thread would cost more, because the two threads
+would compete for the interpreter.
 
-On a slow disk, a thread syncs while the next operations run. Those operations are committed after the sync.
-Callers that get their responses together tend to send their next requests together, which would leave nothing
-to run during the sync. A turn with many operations therefore commits after the first half, and the second
-half runs during the sync.
+On a slow disk, a separate thread syncs while the next operations run. Those operations are committed after
+the sync. But callers tend to move in step: they get their responses together and send their next requests
+together. Nothing would then be left to run during the sync. So a busy turn commits after half of its
+operations, and runs the other half during the sync.
 
-Low-priority operations (claims) run and respond after the other operations in their turn. Each turn runs only
-a few claims, so that new requests are read in between. A high-priority operation (a heartbeat) runs and syncs
-as soon as it arrives. Only one heartbeat is handled that way between two turns, so that a burst of heartbeats
-still shares a commit. The other heartbeats are committed with the turn in which they run.
+Claims have low priority. They run and respond after the other operations in their turn. Each turn runs only a
+few claims, so that new requests are read in between.
+
+Heartbeats have high priority. The first heartbeat after a turn runs and syncs as soon as it arrives. Further
+heartbeats wait for the next turn and are committed with it, so that a burst of heartbeats still shares a
+commit.
 
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
@@ -122,7 +125,9 @@ class LoopEngine:
         self._writer.watch = callback
 
     def close(self) -> None:
-        """Finish as many queued operations as fit in one transaction, reject the rest and close the store."""
+        """Run one last transaction and close the store. Queued operations that do not fit in it are
+        rejected.
+        """
         if self._closed:
             return
         self._closed = True
@@ -220,7 +225,7 @@ class LoopEngine:
     def _run_queued(self, number: int) -> None:
         """Run up to `number` queued operations, but no more than fit in one transaction.
 
-        Low-priority operations may use at least a quarter of the batch, so that they cannot starve.
+        A quarter of the batch is reserved for waiting low-priority operations, so that they cannot starve.
         """
         number = min(number, BATCH_OPERATIONS_MAX)
         low_priority = min(len(self._low_priority), max(number - len(self._queue), number // 4))

@@ -56,8 +56,8 @@ class Prepared:
     def save_all(self, rows: Sequence[Any]) -> int:
         """Run the statement once for each row. Return the number of runs that changed something.
 
-        This checks each run separately instead of using `total_changes()`. That total would include earlier
-        writes to the FTS5 search index, because SQLite defers them until another statement starts.
+        `total_changes()` would give the wrong number. SQLite delays writes to the FTS5 search index until the
+        next statement starts, so the total would also count those earlier writes.
         """
         bind, changes, changed = self.bind_row, self.connection.changes, 0
         assert bind is not None, f"{self.name} has too few parameters for a row"
@@ -75,9 +75,10 @@ class Prepared:
         return changed
 
     def text_for(self, *params: str) -> str:
-        """Return the SQL text, after asserting that the statement's parameters are `params`, in that order.
+        """Return the SQL text, for a caller that binds values by position.
 
-        Use this to bind values by position.
+        `params` lists the parameter names in the order that the caller expects. An assertion checks that
+        order.
         """
         assert self.params == params, f"{self.name} takes {self.params}"
         return self.text

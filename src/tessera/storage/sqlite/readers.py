@@ -66,8 +66,8 @@ class Reader:
     def read(self, query: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
         """Run a query in its own transaction. Before returning, make sure that the data it read is on disk.
 
-        The query never sees data that is newer than its own timestamp. If a checkpoint overwrites the query's
-        snapshot, block checkpoints and run the query again.
+        The query gets a timestamp that is at least as late as all the data it sees. If a checkpoint
+        overwrites the query's snapshot, block checkpoints and run the query again.
         """
         try:
             result, version = self._run_query(query, runtime, args)
@@ -105,9 +105,9 @@ class Reader:
     def _begin(self) -> tuple[bytes, int]:
         """Begin a read transaction. Return the -shm file's header and the last stored timestamp.
 
-        The header shows where the snapshot ends in the write-ahead log. A commit just after the header is
-        read makes the header stale, so this method then starts over. After too many tries it returns the
-        stale header. That is safe: at worst, the query is repeated unnecessarily.
+        The header shows where the snapshot ends in the write-ahead log. If a commit happens between reading
+        the header and taking the snapshot, the header is stale and this method starts over. After too many
+        tries, it returns the stale header anyway. At worst, the query then runs a second time.
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()
@@ -208,7 +208,10 @@ class Readers:
             return Reader(self._path, self._writer)
 
     def _take_all(self) -> int:
-        """Acquire every reader slot that becomes free before a timeout, and return the number acquired."""
+        """Take all slots of the reader pool, and return how many were taken.
+
+        Wait for each busy slot, and stop early if a wait times out.
+        """
         taken = 0
         with suppress(queue.Empty):
             while taken < READERS_MAX:

@@ -103,9 +103,10 @@ class DirectEngine:
             self._group_commit.leave(alone)
 
     def before_fork(self) -> None:
-        """Wait until no other thread is inside SQLite, and keep them out during the fork.
+        """Wait until no other thread is using SQLite, and block those threads until the fork is done.
 
-        Gives up after a timeout, for example if the forking thread itself is inside SQLite.
+        The wait has a timeout. It can expire if, for example, the forking thread is itself in the middle of a
+        SQLite call.
         """
         self._is_paused = self._group_commit.join(self._forking, LOOK_SECONDS_MAX)
         self._held = self._readers.hold() if self._closed_reason is None else []

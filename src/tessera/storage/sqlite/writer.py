@@ -197,10 +197,10 @@ class Writer:
         return AGAIN
 
     def commit(self) -> int:
-        """Write the task counts, events and timestamp, and commit.
+        """Write the task counts, events and timestamp, and commit. Return the commit's number.
 
-        Return a commit number. The caller must hold back the results until that commit is on disk. If the
-        transaction wrote nothing, this is the number of the latest commit that it could see.
+        The caller must not deliver the results until that commit is on disk. A transaction that wrote nothing
+        has no number of its own, so it returns the number of the latest commit that it could see.
         """
         pending = self.pending
         if self.watch is not None and (pending.ready or pending.events or self._foreign):
