@@ -347,11 +347,13 @@ class LocalTransport:
                 "only the store's owner can do this; open the store directly, without an API key"
             )
         if self._keeper is None:
-            raise InvalidRequest("this store was opened without access to its file")
+            raise InvalidRequest(
+                "maintenance operations are not available on this store: open it with `tessera.open`"
+            )
         return self._keeper()
 
     def close(self) -> None:
-        """Close the storage engine and the log that records the claims of `tessera lite`."""
+        """Close the storage engine and the claim log used by `tessera lite`."""
         self._engine.close()
         self._log.close()
 

@@ -1,1 +1,4 @@
-"""Authorization: API keys, their permissions (grants), and approvals for issuing `public` keys."""
+"""Authorization: API keys and their permissions (grants).
+
+Issuing a key with the `public` effect class also needs an approval from the store's owner.
+"""

@@ -48,7 +48,7 @@ class Caller(Struct, frozen=True):
         return "admin" in self.scopes
 
     def record(self, tx: Transaction, event: str, queue: int | None = None, /, **data: object) -> None:
-        """Append an event that is attributed to this caller's API key and concerns no particular task."""
+        """Log an event that records the caller's API key. The event does not belong to any task."""
         tx.event(event, queue, key_id=self.key_id, data=json_text(data) if data else None)
 
 
@@ -132,10 +132,10 @@ def require_store_scope(caller: Caller) -> None:
 
 
 def reject_workspace_queue(workspace_id: str | None) -> None:
-    """Raise `Forbidden` if `workspace_id` is set, which means that the queue belongs to a workspace.
+    """Raise `Forbidden` if the queue belongs to a workspace, that is, if `workspace_id` is set.
 
-    An ordinary claim cannot take tasks from such a queue. Workers must use `claim-next`, where a shared log
-    decides who gets each task.
+    Workers must take tasks from such a queue with `claim-next`, not `claim`. `claim-next` uses a shared log
+    to decide who gets each task.
     """
     if workspace_id is not None:
         raise Forbidden("this queue belongs to a workspace: use claim-next instead of claim")
@@ -172,7 +172,7 @@ def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Seq
 
 
 def may_resume(caller: Caller, parked_by: str | None) -> None:
-    """Raise `Forbidden` if a non-admin API key tries to resume a task that the same key parked."""
+    """Raise `Forbidden` if the caller tries to resume a task that it parked itself. Admins are exempt."""
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
         raise Forbidden("the key that parked a task may not resume it")
 
@@ -180,7 +180,7 @@ def may_resume(caller: Caller, parked_by: str | None) -> None:
 def may_answer(caller: Caller, asked_by: str | None) -> None:
     """Raise `Forbidden` if a non-admin key tries to answer its own question."""
     if caller.key_id is not None and caller.key_id == asked_by and not caller.admin:
-        raise Forbidden("the key that asked a question may not answer it")
+        raise Forbidden("this API key asked the question, so it may not answer it: use another key")
 
 
 def owns_lease(caller: Caller, key_id: str | None) -> None:

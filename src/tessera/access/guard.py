@@ -14,14 +14,14 @@ from tessera.storage.port import Transaction, Verb
 
 
 class Guarded:
-    """A wrapper that checks that the caller's API key is still valid, then runs an operation.
+    """Wraps an operation, and checks the caller's API key before the operation runs.
 
     The check and the operation share one transaction.
 
     Attributes:
         verb: The wrapped operation.
-        provisional: True if the engine need not wait for the writes to reach the disk. This is safe when
-            nothing relies on the writes until a later operation commits.
+        provisional: True if the engine may return before the writes reach the disk. Use this only if
+            nothing depends on those writes until a later operation has committed.
         low_priority: True if other queued operations should run first.
         urgent: True if the operation is time-critical and should run before others.
     """

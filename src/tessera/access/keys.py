@@ -118,13 +118,17 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
     """
     if token is None:
         raise ScopeDenied(
-            "effect class public needs an approval: run `tessera approvals issue` on the store's machine"
+            "a key with the `public` effect class needs an approval: "
+            "run `tessera approvals issue` on the store's machine"
         )
     sha256 = key_lookup.digest(token)
     found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=sha256)
     fresh = found is not None and found.key_id is None and tx.now < found.expires_at
     if found is None or not fresh or found.grant_json != _grant_json(grant):
-        raise ScopeDenied("the approval is unknown, used, expired, or for another grant")
+        raise ScopeDenied(
+            "the approval does not exist, was already used, has expired, or is for different permissions: "
+            "get a new one with `tessera approvals issue`"
+        )
     return sha256
 
 

@@ -1,4 +1,4 @@
-"""Prefetch hints for the D1 backend: load in advance the rows needed to check each caller's API key."""
+"""Tell the D1 backend which rows to load in advance for checking callers' API keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Read and close any number of alerts with a few statements."""
+"""Read and close alerts in bulk, using only a few SQL statements."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRo
 def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
     """Close alerts. `outcomes` maps each alert id to the reason for closing it.
 
-    `messages` holds the rows that `deliveries` returned for these alerts. If an alert was never sent to a
-    channel, that channel gets no closing message either.
+    Pass the result of `deliveries()` for these alerts as `messages`. A channel that was never sent an alert
+    does not get its closing message.
     """
     if outcomes:
         tx.save_all("close_alert", [_Closing(*item, tx.now) for item in outcomes.items()])

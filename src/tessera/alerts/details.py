@@ -1,4 +1,7 @@
-"""The details stored with each type of alert, and the strings (subjects) that identify alerts."""
+"""The details that each type of alert stores.
+
+This module also builds an alert's subject: a string that identifies what the alert is about.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ class Question(Struct, frozen=True, tag="question"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The names of the affected queues, which determine the alert rules that apply."""
+        """The names of the affected queues. Alert rules are matched against these names."""
         return (self.queue,)
 
     @property
@@ -55,7 +58,7 @@ class Dead(Struct, frozen=True, tag="dead"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The names of the affected queues, which determine the alert rules that apply."""
+        """The names of the affected queues. Alert rules are matched against these names."""
         return tuple(self.in_queues)
 
     @property
@@ -79,7 +82,7 @@ class Stalled(Struct, frozen=True, tag="stalled"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The names of the affected queues, which determine the alert rules that apply."""
+        """The names of the affected queues. Alert rules are matched against these names."""
         return (self.queue,)
 
     @property
@@ -142,7 +145,10 @@ def question_subject(row: UnalertedQuestion) -> str:
 
 
 def dead_subject(cause: str) -> str:
-    """Return the string that identifies a dead-task alert. There is one such alert per error cause."""
+    """Return the string that identifies the alert for dead tasks with this cause.
+
+    Tasks that failed for the same cause share one alert.
+    """
     return f"dead {cause}"
 
 

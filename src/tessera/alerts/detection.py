@@ -167,7 +167,9 @@ def _outcome(row: ClosedQuestion) -> str:
 def _new_deaths(
     tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, until: int
 ) -> list[AlertChange]:
-    """Group newly dead tasks by cause, and open or extend one alert for each cause."""
+    """Group newly dead tasks by cause. Add each group to the open alert for its cause, or open a new
+    alert.
+    """
     dead_lettered = EVENT_NUMBER["dead_lettered"]
     rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)
     by_cause: defaultdict[str, list[TaskDied]] = defaultdict(list)
@@ -191,8 +193,8 @@ def _new_deaths(
 def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[AlertChange]) -> dict[str, str]:
     """Find the alerts whose dead tasks have all been requeued or dismissed.
 
-    Returns the reason to close each of these alerts, keyed by alert id. If only some of an alert's tasks were
-    requeued or dismissed, an update to the alert is recorded in `changes` instead.
+    Return a dict that maps each alert's id to the reason for closing it. An alert stays open if some of its
+    tasks still need attention. This function then adds the alert's new count to `changes`.
     """
     by_id = {alert.alert_id: alert for alert in alerts if alert.about == DEAD}
     rows: list[HandledAlertTask] = tx.all("handled_alert_tasks") if by_id else []
@@ -222,8 +224,8 @@ def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[Aler
 def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
     """Return the time of each queue's latest activity, keyed by queue name.
 
-    Only recent events are searched. If the longest `stalled` rule waits an hour, the search covers the last
-    hour.
+    The search goes back only as far as the `stalled` rules need. For example, if the longest delay in those
+    rules is one hour, it reads the last hour of events.
     """
     lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
     if not lookback_us:
@@ -247,9 +249,10 @@ def _check_stalled(
     changes: list[AlertChange],
     closed: dict[str, str],
 ) -> None:
-    """Add an alert to `changes` for each newly stalled queue.
+    """Decide which alerts about stalled queues to open and which to close.
 
-    For each queue that is no longer stalled, add the reason for closing the queue's alert to `closed`.
+    If a queue has newly stalled, add an alert to `changes`. If a queue is no longer stalled, add its alert's
+    id and the reason to `closed`.
     """
     queues = {queue.name: queue for queue in tx.all("all_queues")}
     open_alerts = {alert.subject: alert for alert in alerts if alert.about == STALLED}

@@ -119,7 +119,7 @@ class Notifier:
     async def run(self, engine: AsyncEngine, listening: Listening) -> None:
         """Poll and send alerts until cancelled.
 
-        `listening` provides an event that triggers the next poll early.
+        `listening()` yields an asyncio event. When that event is set, the next poll starts early.
         """
         with listening() as changed:
             try:

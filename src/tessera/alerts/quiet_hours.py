@@ -42,7 +42,7 @@ def daily_hours(text: str, zone: ZoneInfo) -> DailyHours:
         raise ValueError(f"invalid quiet hours: expected {HOURS}")
     begin, end = int(match[1]) * 60 + int(match[2]), int(match[3]) * 60 + int(match[4])
     if max(begin, end) > _DAY_MINUTES or begin % _DAY_MINUTES == end % _DAY_MINUTES:
-        raise ValueError("quiet hours must start and end at different times from 00:00 to 24:00")
+        raise ValueError("quiet hours need two different times, each between 00:00 and 24:00")
     return DailyHours(begin % _DAY_MINUTES, end % _DAY_MINUTES, zone)
 
 

@@ -42,9 +42,12 @@ class AlertState(Row, frozen=True):
 class AlertMessageRow(Row, frozen=True):
     """An alert's delivery state for one channel.
 
-    `sends` counts the attempts to send the alert, and `ends` counts the attempts to send the closing message.
-    `sent_at` is the time of the last attempt that may have arrived. `told_at` is the time of the last
-    confirmed delivery. `is_over` is 1 when nothing is left to send.
+    Attributes:
+        sends: The number of attempts to send the alert.
+        ends: The number of attempts to send the closing message.
+        sent_at: The time of the last attempt, or None if that attempt is known to have failed.
+        told_at: The time of the last confirmed delivery.
+        is_over: 1 when nothing is left to send.
     """
 
     alert_id: str
@@ -57,7 +60,7 @@ class AlertMessageRow(Row, frozen=True):
 
 
 class UnalertedQuestion(Row, frozen=True):
-    """An open question that has no alert yet. `park` is not None if the task is waiting for the answer."""
+    """An open question that has no alert yet. `park` is set if the task is waiting for the answer."""
 
     question_id: str
     serial: int

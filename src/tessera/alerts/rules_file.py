@@ -305,9 +305,9 @@ def _steps(path: str) -> Iterator[str | int]:
 def _line_of(text: str, path: KeyPath) -> int:
     """Return the number of the line on which the TOML value at `path` starts.
 
-    Parses the first line, then the first two lines, and so on, until the result contains `path`. The value
-    starts after the last prefix that was valid TOML but lacked `path`. This works for table headers, dotted
-    keys and inline tables alike.
+    Parse the first line, then the first two lines, and so on, until `path` appears. A value can span several
+    lines, so it starts right after the last successful parse that lacked `path`. This works for table
+    headers, dotted keys and inline tables alike.
     """
     lines = with_line_feeds(text).removesuffix("\n").split("\n")
     if not path:  # something is missing, so point at the end

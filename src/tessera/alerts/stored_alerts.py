@@ -68,10 +68,11 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
 def begin_delivery(
     tx: Transaction, runtime: Runtime, holder: str, channel: str, wanted: list[AlertRow], seen: Messages
 ) -> list[Delivery]:
-    """Record an attempt to send alerts to a channel, and return the deliveries that may proceed.
+    """Record an attempt to send alerts to a channel, and return the messages to send.
 
-    Returns an empty list if another node has taken over sending. An alert is skipped if it was closed since
-    the poll, or if its delivery state no longer matches the state in `seen`.
+    Return an empty list if another node has taken over sending. Skip any alert that has changed since the
+    poll, because it was closed or its delivery state changed. `seen` holds the delivery states that the poll
+    read.
     """
     if not holds_role(tx, holder):
         return []
@@ -100,10 +101,9 @@ def begin_delivery(
 def finish_delivery(
     tx: Transaction, runtime: Runtime, channel: str, sent: list[Delivery], delivered: bool, was_reached: bool
 ) -> None:
-    """Record that messages were delivered, or that they definitely were not.
+    """Record whether messages were delivered. Do not call this if the outcome is unknown.
 
-    Do not call this if the outcome is unknown. A failed attempt counts as an attempt only if it reached the
-    receiver (`was_reached`).
+    If the request never reached the receiver (`was_reached` is false), it does not count as an attempt.
     """
     closed_at, stored = _current(tx, channel, [delivery.alert.alert_id for delivery in sent])
     rows = []

@@ -109,7 +109,10 @@ class WebhookTransport:
                 f"the receiver returned {status}: redirects are not followed, so use the final URL"
             )
         if status == HTTPStatus.GONE:
-            raise NotDelivered("the receiver returned 410 Gone: change or remove its webhook", is_gone=True)
+            raise NotDelivered(
+                "the receiver returned 410 Gone: change or remove this webhook in the rules file",
+                is_gone=True,
+            )
         if not 200 <= status < 300:
             delay = _delay_seconds(retry_after, now_seconds)
             raise NotDelivered(f"the receiver returned {status}", retry_after_seconds=delay)

@@ -156,7 +156,7 @@ class Commands(Table):
         return super().main(*args, **options)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Return a command from the table, or `help`."""
+        """Return the command called `cmd_name`. This includes `help`, which is not in the command table."""
         return help_ if cmd_name == "help" else super().get_command(ctx, cmd_name)
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -121,7 +121,7 @@ class Received(Struct, frozen=True):
 
 
 class Wire:
-    """The encoder and decoder of HTTP messages for one service URL and API key."""
+    """Builds HTTP requests and parses their responses, for one service URL and API key."""
 
     def __init__(self, url: str, key: Key | None, runtime: Runtime) -> None:
         self.url = _checked_url(url)
@@ -250,8 +250,8 @@ def _seconds(value: Raw | None) -> float:
 def _in_header(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for an HTTP header.
 
-    A header can safely hold only visible ASCII characters. Any other value triggers validation of the whole
-    request. An invalid request then raises `InvalidRequest` before anything is sent.
+    A header can safely hold only visible ASCII characters. If the value has any other character, validate the
+    request here, so that an invalid one raises `InvalidRequest` before it is sent.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
@@ -262,8 +262,8 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for a segment of the URL path.
 
-    Characters such as `/` could alter the path. A value that contains them triggers validation of the whole
-    request. An invalid request then raises `InvalidRequest` before anything is sent.
+    A character such as `/` could alter the path. If the value has such a character, validate the request
+    here, so that an invalid one raises `InvalidRequest` before it is sent.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
@@ -324,9 +324,9 @@ def _read(content: bytes, model: type[Model]) -> Model:
 
 
 def _read_submitted(content: bytes, _model: type[Model]) -> Model:
-    """Decode the response to a batch submit, in which each item is a receipt or an error (problem document).
+    """Decode the response to `submit_batch`.
 
-    Receipts are recognized by their `sha256` field.
+    Each item is either a receipt or an error. Only a receipt has a `sha256` field.
     """
     decoded = msgspec.json.decode(content, type=dict[str, list[dict[str, Any]]])["results"]
     return models.Submitted(
@@ -335,7 +335,7 @@ def _read_submitted(content: bytes, _model: type[Model]) -> Model:
 
 
 def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
-    """Flag an enqueue response if a task already existed with a different brief (input).
+    """Note in an enqueue response that a task already existed with a different brief (input).
 
     The service lists such tasks in the `OTHER_BRIEFS` header. Without that header, the response is returned
     unchanged.

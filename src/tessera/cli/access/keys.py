@@ -47,7 +47,7 @@ def issue(store: Tessera, emit: Any, **body: Any) -> None:
 
 
 def _warn_about_unknown_queues(store: Tessera, queues: list[str]) -> None:
-    """Warn about each queue that a new API key names but that does not exist.
+    """Warn if a new API key names a queue that does not exist.
 
     Such a key is valid, but the queue name is usually a typo.
     """

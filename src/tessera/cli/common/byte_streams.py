@@ -85,7 +85,10 @@ def counted(file: BinaryIO, label: str) -> Iterator[Any]:
 
 
 def check_output_target(target: str) -> None:
-    """Raise `UsageError` if both the content and `--json` would go to standard output."""
+    """Raise `UsageError` if `--json` is used without an output file.
+
+    The downloaded content and the JSON would otherwise be mixed on standard output.
+    """
     ctx = click.get_current_context()
     if target == STANDARD and ctx.params["as_json"]:
         raise click.UsageError(

@@ -40,7 +40,7 @@ def suggestions(
     prefix: str,
     names: Callable[[Tessera, str], Iterable[tuple[str, str | None]]],
 ) -> list[CompletionItem]:
-    """Return shell completions: the results of `names` that start with `prefix`.
+    """Call `names` to get candidates for shell completion, and return those that start with `prefix`.
 
     On an error, return no completions, because an error message would interrupt the user's typing.
     """

@@ -86,8 +86,8 @@ class _Documents:
     def _read(self) -> bool:
         """Read more input into the buffer. Return False at the end of the input.
 
-        An incomplete document is parsed again after each read. Each read therefore doubles the unparsed text,
-        so that even a long document needs only a few attempts.
+        The parser restarts an incomplete document after each read. To keep restarts few, this method reads
+        until the unparsed text has doubled in size.
         """
         pieces = [self._buffer[self._at :]]
         wanted = 2 * len(pieces[0])

@@ -39,7 +39,7 @@ def takes_store(body: Body) -> Body:
 
 
 def makes_store(body: Body) -> Body:
-    """Add `--store` and `--key-file` to a command, and pass it the open store, created if necessary."""
+    """Add `--store` and `--key-file` to a command, and pass it the open store. Create a missing store."""
     return _with_store(body, makes=True)
 
 
@@ -179,10 +179,10 @@ def takes_url(body: Body) -> Body:
 
 
 def default_store_path(path: str) -> str:
-    """Return the path of the default store file. `path` is a relative path.
+    """Find the default store file, given its relative path.
 
-    Look in the current directory first. If the file is not there, use the root of the enclosing repository,
-    provided that the root has a `swarm.toml`.
+    Look in the current directory first. If the file is not there, use the repository's root directory, but
+    only if that directory has a `swarm.toml`.
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
@@ -264,9 +264,10 @@ class Document(click.ParamType[Any]):
 
 
 class Documents(Document):
-    """A file argument (`file`, `@file` or `-`) that contains a sequence or an array of JSON documents.
+    """A file argument (`file`, `@file` or `-`) with JSON documents, one after another or in an array.
 
-    Reading stops after `limit + 1` documents, which is enough for the store to reject the batch as too large.
+    Reading stops after `limit + 1` documents. The one extra document makes the store reject the batch as too
+    large.
     """
 
     name = "file"
@@ -356,7 +357,7 @@ class Instant(click.ParamType[int]):
         self._any_integer = any_integer
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Parse a date, a time, a duration before now or a Unix time."""
+        """Parse a date, a time, a Unix time, or a duration such as `2h` (two hours ago)."""
         from tessera.core.runtime import real_runtime
         from tessera.core.time_parsing import milliseconds_since_1970
 
@@ -373,7 +374,7 @@ class Timestamp(click.ParamType[str]):
     name = "when"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Parse a date, a time, a duration before now or a Unix time, and return it in RFC 3339 format."""
+        """Parse the same formats as `Instant`, and return the time in RFC 3339 format."""
         from tessera.core.timestamps import rfc3339
 
         return rfc3339(Instant().convert(value, param, ctx) * 1_000)
@@ -481,8 +482,8 @@ def expected_version(noun: str) -> Callable[[Body], Body]:
 def paged(of: str, cursor: str, most: int = PAGE_MAX) -> Callable[[Body], Body]:
     """Return a decorator that adds the pagination options `--limit` and `--after`.
 
-    `cursor` is the placeholder for the value of `--after` in the help. If `cursor` is "N", the value is
-    parsed as an integer.
+    The help shows `cursor` as the option's placeholder, as in `--after N`. If `cursor` is "N", the option
+    takes an integer.
     """
     number: dict[str, Any] = {"type": int, "default": 0} if cursor == "N" else {}
 

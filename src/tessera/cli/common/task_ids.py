@@ -23,9 +23,9 @@ _GENERATED: Final = re.compile("t_[0-9a-f]{32}")
 
 
 def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> dict[str, Any]:
-    """Expand task id prefixes in the current command's parameters of type `id_type`.
+    """Replace abbreviated task ids in the current command's arguments with full ids.
 
-    Return the expanded values, keyed by parameter name. Parameters that did not change are omitted.
+    Only parameters of type `id_type` hold task ids. Return the values that changed, keyed by parameter name.
     """
     expanded: dict[str, Any] = {}
     for param in click.get_current_context().command.params:
@@ -41,8 +41,8 @@ def expand(store: Tessera, prefix: str) -> str:
 
     If `prefix` is already a full id, or matches no task, it is returned unchanged.
 
-    Raises `NotFound`, listing the candidates, if several tasks match. It also refuses to expand `job-1` to
-    `job-10`: a prefix must not cut a number in two, unless Tessera generated the id.
+    If several tasks match, raise `NotFound` and list them. Do the same if the prefix ends in the middle of a
+    number, so that `job-1` never selects `job-10`. That rule does not apply to ids that Tessera generated.
     """
     if not is_unknown(store, prefix):
         return prefix

@@ -52,9 +52,9 @@ def claim(
 ) -> None:
     """Lease the next task from one or more queues.
 
-    Prints the task and the fencing token that heartbeat, submit, split, park and release need. If no task is
-    ready, prints when to try again and exits with code 0. Several queues are served in proportion to their
-    weight.
+    Prints the task and its fencing token. Pass that token to `heartbeat`, `submit`, `split`, `park` and
+    `release`. If no task is ready, prints when to try again and exits with code 0. If you name several
+    queues, each gets a share of the claims in proportion to its weight setting.
 
     \b
     Example:
@@ -130,10 +130,9 @@ def heartbeat(store: Tessera, emit: Any, task_id: str, fencing_token: int, **pro
 def read_lease(
     store: Tessera, emit: Any, task_id: str, fencing_token: int, part: str, first: int, length: int
 ) -> None:
-    """Read a large part of a lease in chunks.
+    """Read a large field of a lease in chunks.
 
-    The part is one field of the lease, such as `children`. Use --first and --length to select a range of its
-    bytes.
+    Name the field to read, such as `children`. Use --first and --length to select a range of its bytes.
 
     \b
     Example:

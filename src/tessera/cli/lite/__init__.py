@@ -30,7 +30,7 @@ COMMANDS: Final[Headings] = {
 
 @click.group(cls=Table, headings=COMMANDS)
 def lite() -> None:
-    """Manage workspaces, whose task claims anyone can verify.
+    """Manage workspaces, where anyone can verify task claims.
 
     A workspace is a tenant with its own roles, agents and queues. An agent claims a task by appending a
     message to an ordered log. If several agents claim the same task, the first valid message wins the task.

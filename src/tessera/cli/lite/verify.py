@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) -> None:
     """Verify all claims against the ordered log.
 
-    A topic is the log of one role's claims. The command replays each topic from its first message, and
-    recomputes the running hashes and which agent won each task. It then compares the results with the stored
-    claims.
+    Each role has its own log of claims, called a topic. The command replays each topic from its first
+    message. It recomputes the running hashes and the winner of each task, and compares the results with the
+    stored claims.
 
     Local topics are read from the store. Other topics are read from the network selected by TESSERA_LITE_LOG.
     Prints the first problem in each topic. Exits with status 1 if there is a problem or a topic cannot be
@@ -58,11 +58,11 @@ def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) 
 @click.option("--claims", is_flag=True, help="Export all stored claims on the topic instead of its messages.")
 @options.takes_store
 def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, claims: bool) -> None:
-    """Export the messages in a role's topic as JSON Lines.
+    """Export a role's log of claims as JSON Lines.
 
-    A topic is the ordered log of a role's claims. The messages have the format that a Hedera mirror node
-    returns. `tessera lite verifier` prints a script that verifies the messages and compares them with the
-    output of --claims.
+    The log is called a topic. Its messages are printed in the same format as on a Hedera mirror node. With
+    --claims, the command prints the stored claims instead. To check the two exports against each other, use
+    the script from `tessera lite verifier`.
 
     \b
     Example:
@@ -135,8 +135,8 @@ def verifier(language: str) -> None:
 def topic(store: Tessera, emit: Any) -> None:
     """Create a topic on the configured Hedera network.
 
-    A topic is an ordered log of claims. Pass the new topic's id to `tessera lite role define --topic`. Only
-    the holder of the topic's Hedera submit key can write to the topic.
+    A topic is an ordered log of claims. Pass the new topic's id to `tessera lite role define --topic`.
+    Writing to the topic requires its Hedera submit key.
 
     \b
     Example:

@@ -45,7 +45,7 @@ def role(response: models.Role) -> Renderable:
 
 @view
 def queue(response: models.WorkspaceQueue) -> Renderable:
-    """Render a queue's assignment to a workspace as a table."""
+    """Render a table that shows which workspace a queue belongs to."""
     return text_layout.table("queue, workspace", [(response.queue_id, response.workspace_id)], none="")
 
 

@@ -51,7 +51,7 @@ def retention() -> None:
 @options.prints
 @options.takes_store
 def show(store: Tessera, emit: Any) -> None:
-    """List the retention periods and how much each has removed.
+    """List the retention periods and how much data was removed.
 
     \b
     Example:
@@ -73,9 +73,12 @@ def set_(
 ) -> None:
     """Set a retention period.
 
-    Keeps one type of data in NAME for DAYS days, or `forever`. Use '*' as NAME to set the default for names
-    without their own period. If some existing data is older than the new period, the command shows how much
-    would be removed and asks for confirmation.
+    The first argument is a type of data from the table below. NAME says which queue, feed, record store or
+    bucket the period applies to. Use '*' as NAME to set the default. DAYS is the number of days to keep the
+    data, or `forever`.
+
+    If some existing data is older than the new period, the command shows how much would be removed and asks
+    for confirmation.
 
     \b
     Type of data            NAME
@@ -127,10 +130,11 @@ def run(store: Tessera, emit: Any) -> None:
 @retention.command()
 @options.takes_store
 def root(store: Tessera) -> None:
-    """Print the signed root of the receipts of removed tasks.
+    """Print a signed hash that covers all removed tasks.
 
-    The root is the top hash of a Merkle tree that contains these receipts. Save the root where it cannot be
-    modified. Later, `tessera verify --root FILE` checks that the receipts have not changed.
+    When retention removes a task, it keeps the task's receipts (hashes of its results) in a Merkle tree. This
+    command prints the tree's top hash, called the root. Save the root where it cannot be modified. Later,
+    `tessera verify --root FILE` checks that the receipts have not changed.
 
     \b
     Example:

@@ -40,10 +40,11 @@ def default_path(client: str, home: Path, environ: Mapping[str, str]) -> Path:
 def entry(client: str, url: str, key_file: str | None) -> Entry:
     """Return the entry that describes Tessera's MCP server in a client's configuration.
 
-    Codex connects to a service directly and reads the API key from an environment variable. Claude Code
-    starts `tessera mcp stdio` as a bridge instead, because Claude Code passes variables to a subprocess more
-    reliably than it puts them into an HTTP header. With a local store or a key file, both clients use the
-    bridge.
+    The entry normally starts `tessera mcp stdio`. The exception is Codex with a service URL and no key file.
+    Codex then connects to the service directly, and reads the API key from an environment variable.
+
+    Claude Code never connects directly, because it does not reliably put environment variables into HTTP
+    headers.
     """
     from tessera.core.store_urls import is_service
 
@@ -64,10 +65,10 @@ def entry(client: str, url: str, key_file: str | None) -> Entry:
 
 
 def text_with(client: str, path: Path, name: str, entry: Entry | None) -> str:
-    """Return the text of the configuration file with the server `name` set to `entry`.
+    """Add or replace the server called `name` in a configuration file, and return the new text.
 
-    If `entry` is None, the server is removed. Everything else is preserved. Raise `InvalidRequest` if the
-    file cannot be edited safely.
+    The file itself is not written. If `entry` is None, the server is removed. Everything else is preserved.
+    Raise `InvalidRequest` if the file cannot be edited safely.
     """
     if not _NAME.fullmatch(name):
         raise InvalidRequest("the server name must be 1 to 64 letters, digits, _ or -")

@@ -74,8 +74,8 @@ class _Service:
 class _Local:
     """A backend that runs tool calls on a store opened in this process.
 
-    Each operation runs to completion in a thread. An operation that waits, such as a claim, is run as
-    repeated polls and can be cancelled between them.
+    Each operation runs in a thread and cannot be interrupted. A call that waits, such as a claim, polls the
+    store repeatedly. It can be cancelled between polls.
     """
 
     def __init__(self, url: str, key: str | None) -> None:

@@ -113,10 +113,10 @@ def sent(
 
 
 def _check_recipient(mail: Mail, sender: str, to: str) -> None:
-    """Raise `UsageError` if `--to` was given an agent's address instead of its id.
+    """Raise `UsageError` if the user passed an agent's address to `--to`, which takes an id.
 
-    Filtering by an address would match no messages, which would wrongly suggest that nothing was sent to that
-    agent. An unknown id only causes a warning, because an empty list is then correct.
+    An address would match no messages, and the user might conclude that nothing was sent to that agent. An
+    unknown id only causes a warning, because an empty list is then correct.
     """
     from tessera.messages.errors import AmbiguousAgent
 

@@ -22,9 +22,9 @@ bus_address = click.argument("bus_address", metavar="HOST.ADDRESS")
 @options.about
 @options.takes_catalog
 def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
-    """Verify the sent ledger of one agent or all agents.
+    """Verify the ledger of one agent or all agents.
 
-    The sent ledger is an agent's record of the messages it has sent. Exits 1 if a ledger is damaged.
+    An agent's ledger records the messages it has sent. Exits 1 if a ledger is damaged.
 
     \b
     Example:
@@ -54,10 +54,10 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
 @options.acting
 @options.takes_catalog
 def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
-    """Abandon an interrupted send whose recipient is gone.
+    """Give up on a message whose recipient is gone.
 
-    An interrupted message blocks the sender's later messages until it is delivered or abandoned. The
-    abandoned message is kept in the sender's `resources/sent/abandoned` directory.
+    If sending a message is interrupted, the sender cannot send others until that message is delivered or
+    abandoned. An abandoned message is kept in the sender's `resources/sent/abandoned` directory.
 
     \b
     Example:

@@ -17,7 +17,10 @@ def certain_count(history: json_rows.SentMessages) -> int:
     if isinstance(history.coverage, json_rows.Unavailable):
         raise IncompleteCoverage("cannot count sent messages: this agent has no ledger")
     if isinstance(history.coverage, json_rows.Partial):
-        raise IncompleteCoverage(f"sent-message coverage is partial ({history.coverage.pending} pending)")
+        raise IncompleteCoverage(
+            "cannot count sent messages while a send is unfinished: "
+            f"sent-message coverage is partial ({history.coverage.pending} pending)"
+        )
     return len(history.messages)
 
 

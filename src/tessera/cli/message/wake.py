@@ -13,10 +13,10 @@ from tessera.core.safe_text import visible
 
 
 def notify(recipient: str, sender: str, filename: str, subject: str | None) -> None:
-    """Notify the recipient of new mail by sending a wake (a prompt) to its running session.
+    """Tell the recipient about new mail by sending it a wake (a prompt).
 
-    The session is the live wake endpoint that is named after the recipient. A failure only prints a warning
-    to stderr.
+    The wake goes to the live endpoint that has the recipient's name. If that fails, only print a warning to
+    stderr.
     """
     from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
@@ -38,7 +38,10 @@ def _endpoint(client: Any, recipient: str) -> dict[str, Any]:
     ]
     if len(named) != 1:
         number = "no live endpoint is" if not named else f"{len(named)} live endpoints are"
-        raise LookupError(f"{number} named {recipient} (tessera wake attach --name {recipient} …)")
+        raise LookupError(
+            f"{number} named {recipient}: exactly one is needed "
+            f"(to add one, run `tessera wake attach --name {recipient} …`)"
+        )
     return named[0]
 
 

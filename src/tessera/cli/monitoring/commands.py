@@ -39,7 +39,7 @@ def counts(store: Tessera, emit: Any, recount: bool) -> None:
 
 
 def _mention_delayed(store: Tessera) -> None:
-    """Print a hint about each queue that has ready tasks which cannot be claimed yet."""
+    """Print a hint for each queue whose ready tasks are all waiting for a retry, a delay or a limit."""
     for name, queue in store.health().queues.items():
         if queue.ready and queue.oldest_ready_age_seconds is None:
             why = "each waits for a retry, a delay or a limit"
@@ -118,7 +118,9 @@ def reap(store: Tessera, emit: Any) -> None:
 @options.prints
 @options.takes_store
 def workers(store: Tessera, emit: Any) -> None:
-    """Show which worker holds which task, and whose lease expired in the last hour.
+    """Show each worker's tasks, and workers that lost a lease.
+
+    A worker with no task is listed if its lease expired in the last hour.
 
     \b
     Example:
@@ -139,8 +141,8 @@ def costs(
 ) -> None:
     """Show the cost of LLM calls by queue, worker, model and day.
 
-    Dates in options are local, and the table of days is in UTC. Giving --since and --until the same date is
-    equivalent to --day.
+    Dates that you pass are in local time, but the output groups costs by UTC day. If --since and --until are
+    the same date, the command shows that whole day.
 
     \b
     Example:

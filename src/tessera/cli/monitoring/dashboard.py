@@ -239,7 +239,7 @@ def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
 
 
 def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) -> Iterator[Row]:
-    """Yield a row for each leased task, including its cost so far, and for each unresponsive worker."""
+    """Yield a row for each leased task and each unresponsive worker. A task's row shows its cost so far."""
     for worker in workers:
         name = worker.worker
         for task in worker.tasks:

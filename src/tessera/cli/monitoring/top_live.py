@@ -94,7 +94,7 @@ class LiveView:
 
     @property
     def _session(self) -> str:
-        """The session name or task id that the `o` key opens for the selected row.
+        """What the `o` key opens: the selected row's session name, or else its task id.
 
         The string is empty if there is nothing to open.
         """
@@ -104,8 +104,8 @@ class LiveView:
     def _may_pause(self) -> bool:
         """True if the selected row has a queue that can be paused or resumed.
 
-        Tessera uses an internal queue for questions about agents' budgets. The dashboard does not offer to
-        pause it, because that would stop the questions but not the agents.
+        The dashboard does not offer to pause the internal queue that holds questions about agents' budgets. A
+        user might expect that to stop the agents, but it would only stop the questions.
         """
         queue = self._row.queue
         return queue in self._dashboard.paused or queue not in ("", agent_limits.QUEUE)
@@ -127,8 +127,10 @@ class LiveView:
     def _keep_selection(self) -> None:
         """Keep the same row selected after a refresh.
 
-        If that row is gone, select the row that took its position, unless the user is viewing the old row's
-        details. If the user has not moved the selection, jump to a new question when one appears.
+        If that row is gone, select the row that is now in its place. If the user is viewing the row's
+        details, keep them open instead.
+
+        Until the user moves the selection, it jumps to a new question when one appears.
         """
         rows, old = self._dashboard.rows, self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]

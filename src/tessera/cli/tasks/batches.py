@@ -73,14 +73,16 @@ def enqueue_batch(
 ) -> None:
     """Add tasks from a JSON or CSV file, and print their ids in order.
 
-    FILE (or @FILE, or - for standard input) contains a sequence or an array of JSON objects, or CSV with one
-    task per row. Each task needs queue, kind and brief. Optional fields are effect_class, priority, task_id,
-    depends_on, delay_seconds and traceparent. A task can depend on an earlier task in the file by its
-    task_id.
+    FILE (or @FILE, or - for standard input) contains JSON objects, one after another or in an array. It can
+    also be CSV with one task per row.
 
-    In CSV, all other columns become the brief. With --queue, --kind or --effect, the file may omit those
-    fields, and a JSON object without a brief is read like a CSV row. A JSON object with a brief may also have
-    title, unique_key, uses, alone and cancel_after_seconds.
+    Each task needs queue, kind and brief (its input). Optional fields are effect_class, priority, task_id,
+    depends_on, delay_seconds and traceparent. In CSV, all other columns become the brief. A JSON object with
+    a brief may also have title, unique_key, uses, alone and cancel_after_seconds. To depend on an earlier
+    task in the file, put its task_id in depends_on.
+
+    --queue, --kind and --effect set defaults for tasks that omit those fields. If you pass any of these
+    options, a JSON object may also omit its brief. Its other keys then become the brief, as in CSV.
 
     Up to 1,000 tasks are stored atomically. Larger files are stored in batches.
 

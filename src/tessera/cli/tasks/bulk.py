@@ -215,8 +215,8 @@ def _change(
 def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], result: Any = None) -> Any:
     """Apply an action to tasks in batches, and return the combined result.
 
-    All batches share one change id, so that they can be undone together. If `result` is given, its change id
-    is reused and the new results are added to it.
+    All batches share one change id, so that they can be undone together. To add more tasks to an earlier
+    change, pass that change's `result`.
     """
     size = max(len(task_ids), 1) if action == "requeue" else PAGE_MAX  # a requeue orders its own batches
     for start in range(0, len(task_ids), size):
@@ -240,11 +240,11 @@ def _merged(first: Any, second: Any) -> Any:
 
 
 def _take_prefixes(store: Tessera, skipped: dict[str, str]) -> list[str]:
-    """Expand the abbreviated task ids in `skipped`, and return the full ids.
+    """Find the skipped task ids that are abbreviations, and return their full ids.
 
-    `skipped` maps each id that the user typed to the reason why it was skipped. This function removes the
-    entries that it expands. If an abbreviation matches several tasks, its reason becomes a list of those
-    tasks.
+    `skipped` maps each id that the user typed to the reason why it was skipped. This function changes it in
+    place. An abbreviation that matches one task is removed. An ambiguous one stays, with a new reason that
+    lists the matching tasks.
     """
     task_ids = []
     for prefix in list(skipped):

@@ -296,11 +296,11 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str) -> None:
 @options.prints
 @options.takes_store
 def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
-    """Run a dead task again, and print its successor's id.
+    """Run a dead task again, and print the new task's id.
 
-    The successor is a new task that replaces the dead task. It inherits the dead task's dependencies,
-    finished children, resume inputs and checkpoint. A parent or dependent task that is still waiting now
-    waits for the successor.
+    A new task, called the successor, replaces the dead task. It inherits the dead task's dependencies,
+    finished children and checkpoint, and any input given with `tessera resume`. Tasks that were still waiting
+    for the dead task wait for the successor instead.
 
     \b
     Example:

@@ -61,7 +61,9 @@ def encode_all(tasks: list[FileTask]) -> list[EncodedTask]:
 
 
 class Sender:
-    """A helper that enqueues batches of tasks, and adds file line or row numbers to errors and warnings."""
+    """Enqueues batches of tasks. Its errors and warnings say which line or row of the file a task came
+    from.
+    """
 
     def __init__(self, store: Tessera) -> None:
         self._store = store
@@ -93,10 +95,13 @@ class Sender:
 
 
 def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) -> Generator[list[str]]:
-    """Store tasks in batches, and yield the task ids of each batch. The first `stored` tasks are skipped.
+    """Store tasks in batches, and yield the task ids of each batch.
 
-    If interrupted, print how to resume. Missing task ids are generated from `run` and the task's position in
-    the file. They are the same each time, so resending a batch creates no duplicates.
+    `stored` is the number of tasks that an earlier run already stored. Those tasks are skipped. If this run
+    is interrupted, print how to resume it.
+
+    A task without an id gets one made from `run` and the task's position in the file. A resumed run generates
+    the same ids, so resending a batch creates no duplicates.
     """
     place = ""
     try:
@@ -112,7 +117,10 @@ def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) 
 
 
 def _with_ids(tasks: Iterable[FileTask], run: str, skipped: int) -> Iterator[EncodedTask]:
-    """Skip the first `skipped` tasks and encode the others, assigning ids where they are missing."""
+    """Encode the tasks, and give an id to each task that lacks one.
+
+    `skipped` is the number of tasks to leave out at the start.
+    """
     from tessera.core.canonical_json import strict_json
 
     for number, entry in enumerate(tasks):

@@ -152,9 +152,9 @@ class HistoryReader:
             self._incomplete = "claims and expired leases are shown only to API keys with the admin scope"
 
     def _cursor_before(self, time: str) -> int:
-        """Return an event log cursor from which to scan for events at or after `time`.
+        """Find where in the event log to start reading, so that no event from `time` onward is missed.
 
-        The cursor is at most one page before the first such event.
+        Return a cursor that is at most one page before the first such event.
         """
 
         def is_earlier(cursor: int) -> bool:

@@ -26,8 +26,8 @@ POLL_SECONDS: Final = 1.0
 def logs(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     """Show a task's attempts, errors and result.
 
-    Also shows workers, notes, questions and the latest progress, oldest first. The history of a requeued task
-    includes the tasks that it replaced and those that replaced it.
+    Also shows workers, notes, questions and the latest progress, oldest first. A requeue replaces a task with
+    a new one, so the history covers the original task and all its replacements.
 
     Claims, retries and expired leases come from the event log. They are missing if retention has removed the
     events, or if you use an API key without the admin scope.

@@ -109,8 +109,8 @@ def _cells(result: TaskResult, outputs: dict[str, None], briefs: dict[str, None]
 def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
     """Convert a JSON document to CSV cells, and return `(whole, cells)`.
 
-    If the document is an object and all its keys are in `fields`, `cells` has one value per field and `whole`
-    is empty. Otherwise, `whole` has the entire document and the cells are empty.
+    An object is split into `cells`, one for each name in `fields`. A document that is not an object, or that
+    has other keys, goes into the single cell `whole` instead. Unused cells are empty.
     """
     if isinstance(document, dict) and document.keys() <= fields.keys():
         return "", [_cell(document.get(name)) for name in fields]

@@ -39,8 +39,8 @@ class TaskFile:
     ) -> None:
         """Wrap an open file of tasks.
 
-        `defaults` has the values for fields that a task omits. If `raw` is set, CSV cells that were escaped
-        for spreadsheets are not unescaped.
+        `defaults` has the values for fields that a task omits. `tessera results` puts an apostrophe before
+        CSV cells that look like formulas. Set `raw` to keep that apostrophe.
         """
         self._raw = raw
         self._defaults = defaults
@@ -51,9 +51,10 @@ class TaskFile:
 
     @property
     def task_fields_in_briefs(self) -> list[str]:
-        """The task options, such as `unique_key`, that ended up in a brief instead of taking effect.
+        """The names that look like task options, such as `unique_key`, but were read as task input.
 
-        A brief is a task's input. Only the part of the file that has been read so far is considered.
+        They became part of a task's brief (its input), so they have no effect as options. The list covers
+        only the part of the file that has been read so far.
         """
         names = self._in_briefs if self.table is None else self.table.brief_names
         return sorted(ONLY_BESIDE_A_BRIEF.intersection(names))

@@ -61,8 +61,8 @@ class Table:
     def __init__(self, lines: Iterator[str], defaults: Mapping[str, str] = {}, *, raw: bool = False) -> None:
         """Read the header.
 
-        `defaults` fill in empty cells and missing columns. Cells that `tessera results` escaped for
-        spreadsheets are restored, unless `raw` is set.
+        `defaults` supplies values for empty cells and missing columns. `tessera results` puts an apostrophe
+        before cells that look like formulas. This class removes that apostrophe, unless `raw` is set.
         """
         self._defaults = defaults
         csv.field_size_limit(BRIEF_BYTES_MAX)
@@ -95,7 +95,7 @@ class Table:
             if cell and index not in known:
                 raise ValueError(
                     f"row {number}, column {_letters(index)}: the column has no name in row {self._header}: "
-                    "name it, or quote text that contains the separator"
+                    "add a name to the header, or put quotes around any cell that contains the separator"
                 )
         for column in self.columns:
             cell = cells[column.index] if column.index < len(cells) else ""
@@ -127,9 +127,9 @@ def has_header(beginning: str) -> bool:
 def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
     """Find the header row, and return the separator, the row's number and the column names.
 
-    The header is the first row with `queue` and `kind` columns. `given` names the fields that have a default,
-    and their columns may be missing. If both fields have defaults and no row has both columns, the first
-    non-empty row is the header.
+    The header is normally the first row with both a `queue` and a `kind` column. Either column may be missing
+    if its name is in `given`, the set of fields that have a default. If both are missing, the header is the
+    first non-empty row.
     """
     required = REQUIRED - given
     found = _row_naming(REQUIRED, beginning) or (
@@ -137,7 +137,7 @@ def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]
     )
     if found is None:
         raise ValueError(
-            f"neither JSON nor a table of tasks: none of the first {TITLE_ROWS_MAX} rows has the"
+            f"cannot read the file as JSON or CSV: none of the first {TITLE_ROWS_MAX} rows has the"
             f" column{'s' * (len(required) > 1)} {' and '.join(sorted(required, reverse=True))}"
             ". Add a header row, or pass "
             f"{' and '.join(f'--{name}' for name in sorted(required, reverse=True))}"
@@ -159,9 +159,9 @@ def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[
 
 
 def _first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
-    """Return the first non-empty row, split by the separator that yields the most cells.
+    """Return the first non-empty row. Try each separator, and use the one that gives the most cells.
 
-    A `sep=` line and titles are skipped. A title is a row with one cell that is followed by an empty row.
+    Skip a `sep=` line and any titles. A row counts as a title if it has one cell and the next row is empty.
     """
     rows = [
         (separator, number, cells)

@@ -80,10 +80,10 @@ def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def _warn_of_unknown(repos: list[str]) -> None:
-    """Warn about each repository that gita does not know.
+    """Warn about each repository that is not registered with gita.
 
-    Tessera takes repository names from gita, a repository manager. The wake service rejects endpoints for
-    other repositories, and `wake run` would keep retrying.
+    Tessera takes repository names from gita, a repository manager. The wake service rejects an endpoint whose
+    repository is not registered, and `wake run` would then keep retrying.
     """
     from tessera.wake.gita_registry import user_registry
 
@@ -99,7 +99,10 @@ def _current_repo() -> str:
 
     name = user_registry().name_of(Path.cwd())
     if name is None:
-        raise click.UsageError("the current directory is not in a repository known to gita: pass --repo")
+        raise click.UsageError(
+            "the current directory is not in a repository known to gita (the repository manager): "
+            "register it with `gita add PATH`, or pass --repo"
+        )
     return name
 
 

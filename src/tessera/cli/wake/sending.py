@@ -100,9 +100,10 @@ def send(
 
 
 def _advice_for_agent(name: str) -> str | None:
-    """Explain how to reach a swarm agent, when the user gave the agent's name instead of a repository.
+    """Return advice for a user who passed an agent's name where a repository name is expected.
 
-    Return None if `name` is a repository, or if no local agent has that name.
+    The advice says how to reach that agent. Return None if `name` is a repository, or if no local agent has
+    that name.
     """
     from tessera.swarm.agent_names import how_to_reach
     from tessera.wake.gita_registry import user_registry
