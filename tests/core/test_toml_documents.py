@@ -9,7 +9,7 @@ import pytest
 
 from tessera.alerts.rules_file import read_rules
 from tessera.core.errors import InvalidRequest
-from tessera.swarm import swarm_file
+from tessera.swarm import config as swarm_file
 from tessera.wake import errors
 from tessera.wake.event_bridge import load_rules
 

@@ -14,7 +14,7 @@ from typing import Any
 import psutil
 
 import tessera
-from tessera.swarm.programs import TESSERA
+from tessera.swarm.runners.programs import TESSERA
 
 AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("scripted_agent.py"))])
 IDENTITY = {

@@ -7,7 +7,7 @@ import shlex
 from pathlib import Path
 
 from tessera.core.timestamps import instant_us
-from tessera.swarm.programs import TESSERA
+from tessera.swarm.runners.programs import TESSERA
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 

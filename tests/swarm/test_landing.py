@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tessera.swarm import landing, target_branch
-from tessera.swarm.repository import GitFailed, Repository
-from tessera.swarm.target_branch import TargetBranch
+from tessera.swarm.git import target_branch
+from tessera.swarm.git.repository import GitFailed, Repository
+from tessera.swarm.git.target_branch import TargetBranch
+from tessera.swarm.landing import handler as landing
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from tessera.queue.models import Lease
-from tessera.swarm.live.activity import Activity
-from tessera.swarm.live.task import STILL_LOOKS, LiveTask
+from tessera.swarm.runners.live.activity import Activity
+from tessera.swarm.runners.live.task import STILL_LOOKS, LiveTask
 from tessera.worker import Context, Worker
 from tests.swarm.project import Project
 

@@ -8,10 +8,10 @@ from shutil import which
 
 import pytest
 
-from tessera.swarm import leftovers
-from tessera.swarm.repository import GitFailed, GitKilled, Repository
-from tessera.swarm.target_branch import TargetBranch
-from tessera.swarm.worktrees import Worktrees
+from tessera.swarm.git.repository import GitFailed, GitKilled, Repository
+from tessera.swarm.git.target_branch import TargetBranch
+from tessera.swarm.git.worktrees import Worktrees
+from tessera.swarm.supervisor import leftovers
 from tests.swarm.project import Project
 
 # Git as it is, but it notes when two processes change worktrees at once.

@@ -9,8 +9,8 @@ import pytest
 from acp.schema import ToolCallUpdate
 
 from tessera.core.timestamps import instant_us
-from tessera.swarm.permissions import Request, Rules, request_of
-from tessera.swarm.usage_limits import is_limit, limited_until
+from tessera.swarm.runners.permissions import Request, Rules, request_of
+from tessera.swarm.runners.usage_limits import is_limit, limited_until
 
 NOW = "2026-12-24T18:30"
 

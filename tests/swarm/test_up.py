@@ -16,12 +16,13 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS
-from tessera.swarm import pages_key, swarm_file
-from tessera.swarm.repository import Repository
-from tessera.swarm.supervisor import Part
-from tessera.swarm.swarm_file import command_for_tests
+from tessera.swarm import config as swarm_file
+from tessera.swarm.config import command_for_tests
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktrees import Worktrees
+from tessera.swarm.supervisor import pages_key
+from tessera.swarm.supervisor.processes import Part
 from tessera.swarm.task_lists import tasks_in
-from tessera.swarm.worktrees import Worktrees
 from tessera.testing import World
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until

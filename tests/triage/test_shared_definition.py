@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tessera.library import Tessera
-from tessera.swarm.agent_limits import AgentLimits, Budget
+from tessera.swarm.runners.agent_limits import AgentLimits, Budget
 from tessera.testing import World
 from tessera.triage.causes import cause_of
 from tessera.worker import Failed, Worker

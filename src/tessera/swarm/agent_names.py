@@ -6,9 +6,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm import parts, swarm_file, worktrees
-from tessera.swarm.live import listing
+from tessera.swarm import config as swarm_file
+from tessera.swarm.git import worktrees
 from tessera.swarm.open_session import root_of
+from tessera.swarm.runners.live import listing
+from tessera.swarm.supervisor import parts
 
 
 def how_to_reach(name: str, folder: Path) -> str | None:

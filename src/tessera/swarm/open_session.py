@@ -15,10 +15,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.swarm import checkpoint, worktrees
-from tessera.swarm.live import listing
-from tessera.swarm.live.terminal import outside_of_tmux
-from tessera.swarm.repository import FOLDER, Repository, Worktree
+from tessera.swarm.git import worktrees
+from tessera.swarm.git.repository import FOLDER, Repository, Worktree
+from tessera.swarm.runners import checkpoint
+from tessera.swarm.runners.live import listing
+from tessera.swarm.runners.live.terminal import outside_of_tmux
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

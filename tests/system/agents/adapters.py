@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tessera.swarm.programs import ADAPTERS, installed
+from tessera.swarm.runners.programs import ADAPTERS, installed
 
 for adapter in ADAPTERS.values():
     installed(adapter, print)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 import tessera
-from tessera.swarm.repository import Repository
+from tessera.swarm.git.repository import Repository
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps

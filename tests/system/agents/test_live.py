@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from tessera.swarm.live.task import LOOK_SECONDS, STILL_LOOKS
+from tessera.swarm.runners.live.task import LOOK_SECONDS, STILL_LOOKS
 from tests.system.agents.live_scenes import LiveScenes, Swarm
 from tests.system.agents.scripts import say
 from tests.system.agents.terminals import Terminal

@@ -39,6 +39,6 @@ def test_live(terminal: Callable[..., Terminal], model: Model, program: str, pla
 
 def test_adapters_have_a_node_that_is_new_enough(home: Home) -> None:
     """The adapters run on Node.js 22 or later, even if the system's version is older."""
-    code = "from tessera.swarm.programs import program; print(program('claude', print).command[0])"
+    code = "from tessera.swarm.runners.programs import program; print(program('claude', print).command[0])"
     version = home.run(home.run("python", "-c", code).strip(), "--version")
     assert int(version[1:].partition(".")[0]) >= 22

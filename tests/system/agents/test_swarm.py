@@ -13,7 +13,7 @@ from subprocess import TimeoutExpired
 import psutil
 
 import tessera
-from tessera.swarm.repository import Repository
+from tessera.swarm.git.repository import Repository
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Script, Steps

@@ -16,9 +16,10 @@ from tessera.cli.handover.views import answer_command
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.swarm import agent_limits, supervisor
-from tessera.swarm.live import listing
-from tessera.swarm.repository import FOLDER
+from tessera.swarm.git.repository import FOLDER
+from tessera.swarm.runners import agent_limits
+from tessera.swarm.runners.live import listing
+from tessera.swarm.supervisor import processes as supervisor
 
 if TYPE_CHECKING:
     from tessera import models

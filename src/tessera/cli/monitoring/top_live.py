@@ -25,8 +25,8 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.safe_text import shortened, visible
 from tessera.library import Tessera
-from tessera.swarm import agent_limits
 from tessera.swarm.open_session import sit_down
+from tessera.swarm.runners import agent_limits
 from tessera.triage.full_pages import full_page
 
 REFRESH_US: Final = 2 * SECOND_US  # between refreshes

@@ -60,8 +60,8 @@ def land(
       tessera land fixes --worker lander --check "make test"
     """
     from tessera.cli.workers.reporter import TerminalReporter
-    from tessera.swarm.landing import LandingHandler, define_queue_for
-    from tessera.swarm.repository import Repository
+    from tessera.swarm.git.repository import Repository
+    from tessera.swarm.landing.handler import LandingHandler, define_queue_for
     from tessera.worker import Worker
 
     if force and push is None:

@@ -50,8 +50,8 @@ def init(agents: tuple[str, ...], count: int, check: str | None, live: bool) -> 
     import shutil
 
     from tessera.core.errors import InvalidRequest
-    from tessera.swarm import swarm_file
-    from tessera.swarm.repository import Repository
+    from tessera.swarm import config as swarm_file
+    from tessera.swarm.git.repository import Repository
 
     repository = Repository(Path.cwd(), begin=True)
     path = repository.root / swarm_file.FILE
@@ -97,9 +97,12 @@ def up(url: str, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> 
     from tessera.core.errors import InvalidRequest
     from tessera.core.runtime import real_runtime
     from tessera.core.store_urls import is_service
-    from tessera.swarm import supervisor, swarm_file, task_lists, units
-    from tessera.swarm import up as swarm_up
-    from tessera.swarm.repository import Repository
+    from tessera.swarm import config as swarm_file
+    from tessera.swarm import task_lists
+    from tessera.swarm.git.repository import Repository
+    from tessera.swarm.supervisor import processes as supervisor
+    from tessera.swarm.supervisor import units
+    from tessera.swarm.supervisor import up as swarm_up
 
     if is_service(url):
         raise InvalidRequest("name the store's file or database: `tessera up` starts the service itself")
@@ -164,9 +167,11 @@ def down(url: str, finish: bool, undo: bool) -> None:
     from contextlib import suppress
 
     from tessera.core.errors import InvalidRequest
-    from tessera.swarm import leftovers, pages_key, supervisor, swarm_file
-    from tessera.swarm.repository import Repository
-    from tessera.swarm.undo import clear
+    from tessera.swarm import config as swarm_file
+    from tessera.swarm.git.repository import Repository
+    from tessera.swarm.supervisor import leftovers, pages_key
+    from tessera.swarm.supervisor import processes as supervisor
+    from tessera.swarm.supervisor.undo import clear
 
     repository = Repository(Path.cwd())
     if finish:

@@ -17,16 +17,18 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import real_runtime
 from tessera.core.temporary_directories import TemporaryDirectory, sweep
 from tessera.library import Tessera
-from tessera.swarm import commit_check, editable_installs, landing, strays, task_prompt
-from tessera.swarm.agent_limits import AgentLimits, Budget
-from tessera.swarm.checkpoint import Checkpoint
-from tessera.swarm.permissions import Rules
-from tessera.swarm.programs import Program, program
-from tessera.swarm.repository import Repository
-from tessera.swarm.swarm_file import Agents
-from tessera.swarm.task_costs import TaskBudget, Used
-from tessera.swarm.usage_limits import quotes_limit
-from tessera.swarm.worktree_handler import FOLDERS, Settings, Trouble, WorktreeHandler
+from tessera.swarm.config import Agents
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import handler as landing
+from tessera.swarm.runners import commit_check, task_prompt
+from tessera.swarm.runners.agent_limits import AgentLimits, Budget
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.handler import FOLDERS, Settings, Trouble, WorktreeHandler
+from tessera.swarm.runners.permissions import Rules
+from tessera.swarm.runners.programs import Program, program
+from tessera.swarm.runners.task_costs import TaskBudget, Used
+from tessera.swarm.runners.usage_limits import quotes_limit
+from tessera.swarm.workspace import editable_installs, strays
 from tessera.worker import Context, Failed, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler
@@ -112,8 +114,8 @@ def handler_for(
         settings = named(Path(command[0]).name)
         yield WorktreeCommandHandler(settings, command, breaker), settings.limits.may_claim
     elif given.live:
-        from tessera.swarm.live.handler import LiveHandler
-        from tessera.swarm.live.session import LiveSession
+        from tessera.swarm.runners.live.handler import LiveHandler
+        from tessera.swarm.runners.live.session import LiveSession
 
         settings = named(given.agent)
         with closing(LiveSession(settings, worker, given.allow, given.mode)) as session:
@@ -121,7 +123,7 @@ def handler_for(
             handler = LiveHandler(settings, session, store, poll_seconds)
             yield handler, handler.may_claim
     else:
-        from tessera.swarm.agent_handler import Agent, AgentHandler  # its SDK takes a second to load
+        from tessera.swarm.runners.acp import Agent, AgentHandler  # its SDK takes a second to load
 
         agents = [
             Agent(_program(one), Rules(one.allow), TaskBudget(one.task_usd, one.task_tokens))

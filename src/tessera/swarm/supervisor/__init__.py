@@ -1,0 +1,1 @@
+"""Start, supervise and clean up after the processes of `tessera up`."""

@@ -1,0 +1,1 @@
+"""Prepare a worktree for running commands, and launch processes in it."""
