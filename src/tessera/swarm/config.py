@@ -1,11 +1,13 @@
-"""`swarm.toml`: which agents work on a repository, and how their branches land. Read by `tessera up`."""
+"""The schema of `swarm.toml`: which agents work on a repository, and how their branches land.
+
+A setting's default keeps the behavior of files that predate the setting. `tessera init` writes the values
+that suit new projects.
+"""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -14,132 +16,133 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
 from tessera.core.text_decoding import decoded
 from tessera.core.toml_documents import parse_toml
-from tessera.swarm.runners.agent_limits import Budget
 from tessera.swarm.runners.permissions import Rules
 
 FILE: Final = "swarm.toml"
-QUEUE: Final = "tasks"
-Words = Annotated[str, Meta(pattern=r"\S")]
-# What a repository has, and the command by which its tests run.
-_TESTS: Final = (
-    ("Cargo.toml", "cargo test"),
-    ("go.mod", "go test ./..."),
-    ("tests", "python3 -m pytest -q"),
-)
+DEFAULT_QUEUE: Final = "tasks"
+
+NonBlank = Annotated[str, Meta(pattern=r"\S")]
+PositiveFloat = Annotated[float, Meta(gt=0)]
+PositiveInt = Annotated[int, Meta(gt=0)]
+Account = Annotated[str, Meta(min_length=1, max_length=100)]
+Strategy = Literal["merge", "squash", "rebase"]
 
 
-_HEAD: Final = """\
-# The agents that `tessera up` starts.
-# program: claude, codex, opencode, gemini, or any command that speaks the Agent Client Protocol.
-# command: in its place, a line for the shell that reads its task on standard input.
-# live:    true for sessions in terminals that you can sit down at.
-# allow:   what needs no answer of a person, such as "execute make *" or "fetch".
-# prompt:  what each agent is told before its task.
-# task_usd, task_tokens: what a task may use before a person is asked, such as 5.0.
-# queues, effect_classes: which tasks they take, such as ["tasks"] and ["read"].
-# account: which account they use, if those of one program have several.
-# check:   the command that must pass on the merged state before a branch lands.
-# push:    the remote that gets each landing, such as "origin". Left out, nothing is pushed.
-"""
+class Fallback(Struct, frozen=True, forbid_unknown_fields=True):
+    """A program and model to use after a failed attempt, or when an account reaches its usage limit."""
+
+    program: NonBlank | None = None  # default: the program of the `[[agents]]` block
+    model: NonBlank | None = None
+    mode: str | None = None
+    account: Account | None = None
 
 
 class Agents(Struct, frozen=True, forbid_unknown_fields=True):
-    """Agents of one program."""
+    """An `[[agents]]` block: identical agents that run one program or command."""
 
-    program: Words | None = None
-    command: Words | None = None
+    program: NonBlank | None = None
+    command: NonBlank | None = None
     live: bool = False
     count: Annotated[int, Meta(ge=1, le=100)] = 1
     queue: Name | None = None
     queues: tuple[Name, ...] = ()
-    effect_classes: tuple[EffectClass, ...] = ()  # of the tasks that they take; empty: all
+    effect_classes: tuple[EffectClass, ...] = ()  # empty means all
     prompt: str = ""
     allow: tuple[str, ...] = ()
     mode: str | None = None
-    task_usd: Annotated[float, Meta(gt=0)] | None = None
-    task_tokens: Annotated[int, Meta(gt=0)] | None = None
-    account: Annotated[str, Meta(min_length=1, max_length=100)] | None = None
+    task_usd: PositiveFloat | None = None
+    task_tokens: PositiveInt | None = None
+    account: Account | None = None
+    model: NonBlank | None = None
+    fallback: tuple[Fallback, ...] = ()
 
     def __post_init__(self) -> None:
         if (self.program is None) == (self.command is None):
-            raise ValueError("name either a program or a command")
+            raise ValueError("set either `program` or `command`")
         if self.live and self.program is None:
-            raise ValueError("a live session needs a program, not a command")
-        Rules(self.allow)
+            raise ValueError("a live session needs a `program`, not a `command`")
+        if self.fallback and self.live:
+            raise ValueError("a live session cannot have a `fallback`")
+        if self.command and any(fallback.program for fallback in self.fallback):
+            raise ValueError("the `fallback` of a `command` can set a `model`, but not a `program`")
+        Rules(self.allow)  # raises ValueError for an invalid rule
 
     @property
     def runs(self) -> str:
-        """The program, or the command."""
+        """The block's `program` or `command`, whichever is set."""
         return self.program or self.command or ""
 
     @property
     def all_queues(self) -> list[str]:
-        """The queues that they work on."""
-        return list(dict.fromkeys(filter(None, (self.queue, *self.queues)))) or [QUEUE]
+        """The queues from which these agents take tasks."""
+        return list(dict.fromkeys(filter(None, (self.queue, *self.queues)))) or [DEFAULT_QUEUE]
+
+
+class Budget(Struct, frozen=True, forbid_unknown_fields=True):
+    """A queue's spending limits, per day (UTC) and in total. A person must approve spending more."""
+
+    day_usd: PositiveFloat | None = None
+    day_tokens: PositiveInt | None = None
+    usd: PositiveFloat | None = None
+    tokens: PositiveInt | None = None
+
+
+class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[workspace]` section: how a worktree is prepared for an agent or for the check."""
+
+    setup: NonBlank | None = None
+    teardown: NonBlank | None = None
+    env: dict[str, str] = {}
+    copy: tuple[NonBlank, ...] = ()  # gitignore patterns, in addition to those in `.worktreeinclude`
+    caches: dict[str, str] = {}
+    ports: Annotated[int, Meta(ge=0, le=1_000)] = 10
+    timeout_seconds: PositiveFloat = 1_800  # for `setup`, for `teardown` and for each commit hook
 
 
 class Landing(Struct, frozen=True, forbid_unknown_fields=True):
-    """How finished branches are merged."""
+    """The `[landing]` section: how finished branches are checked and added to the target branch."""
 
     check: str | None = None
     into: str | None = None
-    push: Words | None = None  # a remote
+    push: NonBlank | None = None  # the name or URL of a remote
     force: bool = False
+    strategy: Strategy | None = None  # None is a merge commit with the subject "Merge BRANCH"
+    timeout_seconds: PositiveFloat = 3_600  # for one run of the check
+    batch: Annotated[int, Meta(ge=1, le=100)] = 32  # the most branches that are checked together
+    preflight: Literal["require", "warn", "skip"] = "warn"  # how `up` treats a check that fails on the target
+    sign: bool | None = None  # None follows `commit.gpgsign`, and only warns if signing fails
+    hooks: bool | None = None  # None runs commit hooks, and only warns if one cannot start
+    max_file_mb: PositiveFloat = 25
 
     def __post_init__(self) -> None:
         if self.force and self.push is None:
-            raise ValueError('force is about a push: name the remote, as in push = "origin"')
+            raise ValueError('`force` needs a remote: name the remote, as in push = "origin"')
 
 
 class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
-    """The whole file."""
+    """The contents of `swarm.toml`."""
 
     agents: Annotated[tuple[Agents, ...], Meta(min_length=1)]
+    workspace: Workspace = Workspace()
     landing: Landing = Landing()
     budgets: dict[Name, Budget] = {}  # by queue
-    port: Annotated[int, Meta(ge=0, le=65_535)] | None = None  # of the pages; 0 is any free one
+    port: Annotated[int, Meta(ge=0, le=65_535)] | None = None  # of the web UI; 0 picks a free one
 
     @property
     def queues(self) -> list[str]:
-        """The queues that agents work on, each once."""
-        return list(dict.fromkeys(queue for one in self.agents for queue in one.all_queues))
+        """All queues from which agents take tasks, without duplicates."""
+        return list(dict.fromkeys(queue for block in self.agents for queue in block.all_queues))
 
 
 def read(path: Path) -> Swarm:
-    """The file's content. Refuses with `invalid_request` what is wrong in it, in one line."""
+    """Read a `swarm.toml`. Raise `InvalidRequest` if the file is missing or invalid."""
     try:
         swarm = msgspec.convert(parse_toml(decoded(path.read_bytes())), Swarm)
     except FileNotFoundError:
-        raise InvalidRequest(f"there is no {path.name} here: `tessera init` writes one") from None
+        raise InvalidRequest(f"there is no {path.name} here: run `tessera init` to create one") from None
     except (msgspec.ValidationError, ValueError) as error:
         raise InvalidRequest(f"{path}: {error}") from None
     for queue in swarm.budgets:
         if queue not in swarm.queues:
             raise InvalidRequest(f"{path}: [budgets.{queue}]: no agents work on a queue of that name")
     return swarm
-
-
-def written(programs: Sequence[str], count: int, check: str | None, *, live: bool) -> str:
-    """A new file, with the settings that people change most."""
-    allow = json.dumps([f"execute {check}"] if check else [])
-    blocks = [
-        f'[[agents]]\nprogram = {json.dumps(program)}\ncount = {count}\nallow = {allow}\nprompt = ""\n'
-        + ("live = true\n" if live else "")
-        for program in programs
-    ]
-    told = f"check = {json.dumps(check)}" if check else '# check = "make test"'
-    budget = f"[budgets.{QUEUE}]\n# day_usd = 50.0   # what a day may cost before a person is asked\n"
-    return "\n".join([_HEAD, *blocks, f"[landing]\n{told}\n", budget])
-
-
-def command_for_tests(root: Path) -> str | None:
-    """How the repository's tests run, if that can be told from its files."""
-    makefile = root / "Makefile"
-    if makefile.exists() and "\ntest:" in f"\n{makefile.read_text(errors='replace')}":
-        return "make test"
-    try:
-        if json.loads((root / "package.json").read_bytes())["scripts"]["test"]:
-            return "npm test"
-    except (OSError, ValueError, KeyError, TypeError):
-        pass
-    return next((command for name, command in _TESTS if (root / name).exists()), None)

@@ -26,7 +26,7 @@ BANNED = {
         "alerts/quiet_hours.py",
         "schedules/slots.py",
         "core/cron_syntax.py",
-        "swarm/usage_limits.py",
+        "runners/usage_limits.py",
         "core/time_parsing.py",
     ),
     r"^\s*import apsw": (

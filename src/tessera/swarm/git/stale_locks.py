@@ -1,10 +1,11 @@
-"""Lock files that a killed git has left behind. Git never removes them, and refuses to work beside them.
+"""Remove the lock files that a killed git process leaves behind. Git itself never removes them.
 
 Why: docs/decisions/swarm.md#git-may-be-killed-too
 """
 
 from __future__ import annotations
 
+import glob
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -12,34 +13,41 @@ from typing import Final
 
 import psutil
 
-CLOCK_DOUBT_SECONDS: Final = 1.0  # a process's start is told less exactly than a file's
+CLOCK_TOLERANCE_SECONDS: Final = 1.0  # a process's start time is less precise than a file's timestamp
 
 
-def remove_stale(locks: Iterable[Path], folders: Sequence[Path]) -> bool:
-    """Remove each of these locks that no process can hold. Whether none of them is left. `folders` are the
-    checkouts of the repository.
+def find(directory: Path, pattern: str) -> list[Path]:
+    """Return the files that match a glob pattern. Unlike `Path.glob`, tolerate vanishing directories."""
+    return [directory / name for name in glob.glob(pattern, root_dir=directory, recursive=True)]
+
+
+def remove(locks: Iterable[Path], directories: Sequence[Path]) -> bool:
+    """Remove each lock file that no process can be holding. Return True if none is left.
+
+    `directories` are the places in which a git process could be working on the repository.
     """
-    are_gone = True
+    all_removed = True
     for lock in locks:
         with suppress(FileNotFoundError):
-            found = lock.stat()
-            if _may_be_held(lock, found.st_mtime, folders) or lock.stat().st_ctime_ns != found.st_ctime_ns:
-                are_gone = False
+            stat = lock.stat()
+            if _may_be_held(lock, stat.st_mtime, directories) or lock.stat().st_ctime_ns != stat.st_ctime_ns:
+                all_removed = False
             else:
                 lock.unlink()
-    return are_gone
+    return all_removed
 
 
-def _may_be_held(lock: Path, written_at: float, folders: Sequence[Path]) -> bool:
-    """Whether a process has the file open, or a git that is older than the file still works here. Git closes
-    a lock that it holds while an editor or a hook runs.
+def _may_be_held(lock: Path, written_at: float, directories: Sequence[Path]) -> bool:
+    """Return True if a process has the file open, or a git process older than the file is still running.
+
+    Git closes a lock file, but keeps the lock, while an editor or a hook runs.
     """
     for process in psutil.process_iter():
-        with suppress(psutil.Error, OSError):  # it has ended, or is another user's
-            if process.create_time() > written_at + CLOCK_DOUBT_SECONDS:
+        with suppress(psutil.Error, OSError):  # the process has exited or belongs to another user
+            if process.create_time() > written_at + CLOCK_TOLERANCE_SECONDS:
                 continue
             is_git = process.name() == "git" or process.name().startswith("git-")
-            if is_git and any(map(Path(process.cwd()).is_relative_to, folders)):
+            if is_git and any(map(Path(process.cwd()).is_relative_to, directories)):
                 return True
             if any(file.path == str(lock) for file in process.open_files()):
                 return True

@@ -1,174 +1,230 @@
-"""The worktrees of agents. What is written in one is committed to its branch before the folder is removed.
+"""Create and remove the private clone's worktrees. A worktree's files are committed before it is removed.
 
 Why: docs/decisions/swarm.md#git-may-be-killed-too
 """
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
+import os
 import re
-import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import Final
 
-from tessera.core.file_lock import locked
-from tessera.swarm.git.repository import BRANCHES, GitFailed, Repository, Worktree
+from msgspec import Struct
 
-FOLDER: Final = "worktrees"
-# An attempt's folder is TASK+NUMBER. Older ones are TASK~NUMBER, which Claude Code distrusts as a path.
-_ATTEMPT: Final = re.compile(r"(.+)[+~]\d+")
-_TASK_FILE: Final = "tessera-task"  # in git's own folder for a worktree
-_NOT_IN_A_NAME: Final = re.compile(r"[^A-Za-z0-9_-]+")
+from tessera.core.file_lock import locked, try_lock
+from tessera.swarm.git import submodules
+from tessera.swarm.git.branches import Branches
+from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.clone import Clone
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.state_directory import remove_tree
+from tessera.swarm.git.worktree import Worktree
+
+CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
+TASK_FILE: Final = "tessera-task"  # in a worktree's git directory
+_COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
+_UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
+
+
+class TaskBranch(Struct, frozen=True):
+    """Where one attempt at a task works. This is stored in checkpoints."""
+
+    path: str
+    branch: str
+    base: str  # the commit from which the attempt started
 
 
 class Worktrees:
-    """The worktrees below a repository's `.tessera`."""
+    """All worktrees of the private clone."""
 
-    def __init__(self, repository: Repository, say: Callable[[str], object] = lambda _: None) -> None:
-        """`say` is told when work that was on no branch gets one."""
-        self._repository = repository
+    def __init__(
+        self, checkout: Checkout, clone: Clone, branches: Branches, say: Callable[[str], object], sign: bool
+    ) -> None:
+        self._checkout = checkout
+        self._clone = clone
+        self._branches = branches
         self._say = say
+        self._sign = sign
 
-    def paths(self, pattern: str = "*") -> list[Path]:
-        """The folders that are there."""
-        with self._locked():
-            return sorted(self._repository.folder(FOLDER).glob(pattern))
+    def find(self, name: str) -> Worktree | None:
+        """Return the worktree with this name, or None if it does not exist or is incomplete."""
+        worktree = Worktree(self._clone, name)
+        return worktree if (worktree.git_dir / _COMPLETE).exists() else None
 
-    def mend(self) -> None:
-        """Remove what is left of a worktree whose making or removal was cut off."""
-        with self._locked():
-            pass
+    def all(self) -> list[Worktree]:
+        """Return the worktrees that can hold work, sorted by name."""
+        found = (self.find(name) for name in self._names() if name != CHECK_WORKTREE)
+        return [worktree for worktree in found if worktree]
 
-    def begin(self, task_id: str, attempt: int, base: str, folder: Path | None = None) -> Worktree:
-        """A new branch for this attempt, in a new worktree or in that folder. What earlier attempts at the
-        task have left in their worktrees is committed first, and stays on their branches.
-        """
-        repository, name = self._repository, name_of(task_id)
-        self.put_away_all(task_id)
-        taken = self.branches_of(task_id)  # also by attempts of a store that is gone
-        while (branch := f"{BRANCHES}{name}/{attempt}") in taken:
+    def of_task(self, task_id: str) -> list[Worktree]:
+        """Return the remaining worktrees of all attempts at a task."""
+        return [worktree for worktree in self.all() if self.task_of(worktree) == task_id]
+
+    @staticmethod
+    def task_of(worktree: Worktree) -> str | None:
+        """Return the id of the task for which a worktree was created, or None."""
+        with suppress(OSError):
+            return (worktree.git_dir / TASK_FILE).read_text() or None
+        return None
+
+    def begin(
+        self, task_id: str, attempt: int, base: str, reuse: Worktree | None = None
+    ) -> tuple[Worktree, TaskBranch]:
+        """Start an attempt on a new branch at the commit `base`, in a new worktree or in `reuse`."""
+        name = name_of(task_id)
+        used = {branch.rpartition("/")[2] for branch in self._branches.of_task(name)}
+        while str(attempt) in used or self.find(f"{name}+{attempt}"):  # left by a store that is gone
             attempt += 1
-        commit = repository.commit_of(base)
-        if folder is None:
-            folder = repository.folder(FOLDER, f"{name}+{attempt}")
-            self.add(folder, commit, "-b", branch)
-            self._task_file(folder).write_text(task_id)
+        branch = f"{self._branches.prefix()}{name}/{attempt}"
+        if reuse is None:
+            worktree = self.add(f"{name}+{attempt}", base, branch=branch, task_id=task_id)
         else:
-            self.leave_branch(folder, "Work between two tasks")
-            repository.git("switch", "--quiet", "--create", branch, commit, cwd=folder)
-        return Worktree(str(folder), branch, commit)
+            worktree = reuse
+            self.detach(worktree, "Work between two tasks")
+            worktree.git.run("checkout", "--quiet", "--force", "--no-track", "-b", branch, base, "--")
+        return worktree, TaskBranch(str(worktree.path), branch, base)
 
-    def task_of(self, path: Path) -> str | None:
-        """The task that a worktree was made for; None if it is no attempt's."""
-        named = _ATTEMPT.fullmatch(path.name)
-        if named is None:
-            return None
-        with suppress(OSError, GitFailed):
-            if task_id := self._task_file(path).read_text():
-                return task_id
-        return named[1]
-
-    def branches_of(self, task_id: str) -> list[str]:
-        """The branches of earlier attempts at a task, oldest first."""
-        found = self._repository.branches(f"{name_of(task_id)}/")
-        return sorted(found, key=lambda name: (len(name), name))
-
-    def add(self, path: Path, commit: str, *options: str) -> None:
-        """Make a worktree where nothing is."""
-        with self._locked() as lock:
-            if path.exists():
-                raise GitFailed(f"{path} is in the way: move it, or remove it")
-            self._change(lock, path, "add", "--quiet", *options, str(path), commit)
-
-    def leave_branch(self, path: str | Path, message: str) -> None:
-        """Commit what is written there, and go on with the same files on no branch."""
-        self._save(path, message)
-        self._repository.git("checkout", "--quiet", "--detach", cwd=path)
-
-    def put_away(self, path: str | Path, message: str) -> None:
-        """Remove a worktree. What it holds stays on its branch. A folder that git does not take for a clean
-        worktree stays where it is.
-        """
-        repository = self._repository
-        with self._locked() as lock:
-            if not Path(path, ".git").exists():
-                return
-            if Path(repository.git("rev-parse", "--show-toplevel", cwd=path)) != Path(path).resolve():
-                return  # an ordinary folder: git looks at the repository around it
-            try:
-                self._save(path, message)
-            except GitFailed:
-                if not repository.repositories_in(path):  # git never adds one that has no commit
-                    raise
-                return
-            if not repository.repositories_in(path):
-                with suppress(GitFailed):
-                    self._change(lock, Path(path), "remove", str(path))
-
-    def put_away_all(self, task_id: str) -> None:
-        """The same for the worktrees of all attempts at a task."""
-        for path in self.paths(f"{name_of(task_id)}[+~]*"):
-            self.put_away(path, f"Unfinished work on {task_id}")
-
-    def _save(self, path: str | Path, message: str) -> None:
-        """Commit what is written. Commits that are on no branch get one."""
-        repository = self._repository
-        repository.save(path, message)
-        commit = repository.git("rev-parse", "HEAD", cwd=path)
-        if not repository.git("for-each-ref", "--count=1", "--contains", commit, "refs/heads"):
-            branch = f"{BRANCHES}saved.{commit[:8]}"
-            repository.git("branch", branch, commit)
-            self._say(f"what was changed in {Path(path).name} is on the branch {branch}")
-
-    def _task_file(self, path: Path) -> Path:
-        return Path(self._repository.git("rev-parse", "--absolute-git-dir", cwd=path), _TASK_FILE)
+    def add(self, name: str, commit: str, *, branch: str | None = None, task_id: str = "") -> Worktree:
+        """Create a worktree at a commit, on a new branch or on a detached HEAD. No hook runs."""
+        with self.creating(name, commit, task_id) as (worktree, lock):
+            worktree.git.run("reset", "--quiet", "--hard", commit, pass_fds=[lock])
+            if branch is not None:
+                worktree.git.run("update-ref", HEADS + branch, commit, "")
+                worktree.git.run("symbolic-ref", "HEAD", HEADS + branch)
+        return worktree
 
     @contextmanager
-    def _locked(self) -> Iterator[int]:
-        """One process at a time: git removes the folder of all worktrees with the last one, also while
-        another git begins to write there.
-        """
-        with locked(self._repository.folder("worktrees.lock")) as fd:
-            self._remove_half()
-            yield fd
+    def creating(self, name: str, commit: str, task_id: str) -> Iterator[tuple[Worktree, int]]:
+        """Register an empty worktree for the block to fill, and yield it with the descriptor of its lock.
 
-    def _change(self, lock: int, path: Path, *words: str) -> None:
-        """Add or remove a worktree. Meanwhile a link names it. Git shares the lock, for it may outlive us."""
-        self._repository.git("worktree", "prune", holding=[lock])
-        self._changing.symlink_to(path)
+        The git directory appears in one rename. `git worktree add` creates it in steps, and a concurrent
+        fetch or commit can fail on the intermediate state.
+        """
+        worktree, partial = Worktree(self._clone, name), self._clone.state / "worktree.partial"
+        with locked(self._clone.state / "worktrees.lock"):
+            if self.find(name) or not self._remove_incomplete(worktree):
+                raise GitError(f"the worktree {worktree.path} already exists")
+            remove_tree(partial)
+            partial.mkdir()
+            files = {"HEAD": commit, "commondir": "../..", "gitdir": str(worktree.path / ".git")}
+            for file, content in files.items():
+                (partial / file).write_bytes(os.fsencode(f"{content}\n"))
+            (partial / TASK_FILE).write_text(task_id)
+            if (keys := self._git_crypt_keys()) is not None:
+                (partial / "git-crypt").symlink_to(keys)
+            lock = os.open(partial, os.O_RDONLY)
+            try_lock(lock)
+            worktree.git_dir.parent.mkdir(exist_ok=True)
+            partial.rename(worktree.git_dir)
         try:
-            self._repository.git("worktree", *words, holding=[lock])
-        except GitFailed:  # git has undone what it had begun
-            self._changing.unlink()
+            worktree.repair_link()
+            yield worktree, lock
+            (worktree.git_dir / _COMPLETE).touch()
+        except BaseException:
+            self.discard(worktree)
             raise
-        else:
-            self._changing.unlink()
         finally:
-            self._remove_half()
+            os.close(lock)
 
-    def _remove_half(self) -> None:
-        """Remove a worktree that was half made or half removed. It holds nobody's work, and the files that it
-        lacks must not be committed as deleted.
+    def save(self, worktree: Worktree, message: str) -> None:
+        """Commit everything in a worktree, and copy its branch to the user's repository.
+
+        Commits that are on no branch get one, so that they outlive the worktree.
         """
-        if not self._changing.is_symlink():
-            return
-        path = self._changing.readlink()
-        if path.is_relative_to(self._repository.folder()):
-            shutil.rmtree(path, ignore_errors=True)
-        for own in self._repository.git_folder.glob(f"worktrees/{path.name.replace('~', '-')}*"):
-            named = (own / "gitdir").read_text().strip() if (own / "gitdir").exists() else ""
-            if named in ("", str(path / ".git")):
-                shutil.rmtree(own, ignore_errors=True)
-        self._changing.unlink()
+        if not worktree.is_empty():
+            worktree.repair_link()
+            worktree.stage()
+            worktree.commit(message, sign=self._sign)
+        worktree.repair_link()
+        head, branch = worktree.head(), worktree.branch()
+        if branch is not None and self._branches.is_task_branch(branch):
+            self._branches.publish(branch, head)
+        elif not self._branches.contain(head):
+            branch = self._branches.publish(f"{self._branches.prefix()}saved.{head[:8]}", head)
+            self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
-    @property
-    def _changing(self) -> Path:
-        return self._repository.folder("worktrees.changing")
+    def detach(self, worktree: Worktree, message: str) -> None:
+        """Save a worktree's files, and leave its branch. The worktree stays."""
+        self.save(worktree, message)
+        worktree.git.run("update-ref", "--no-deref", "HEAD", worktree.head())
+
+    def remove(self, worktree: Worktree, message: str, before_removal: Callable[[], object]) -> None:
+        """Save a worktree's files, call `before_removal`, and delete the worktree.
+
+        A worktree stays if it has work that no branch can hold, such as a nested repository.
+        """
+        with suppress(FileNotFoundError), _directory_lock(worktree, wait=True):
+            if self.find(worktree.name) is None:
+                return
+            has_nested_work = not worktree.is_empty() and bool(submodules.unsaved(worktree))
+            try:
+                self.save(worktree, message)
+            except GitError:
+                if not has_nested_work:  # git cannot add a nested repository that has no commit
+                    raise
+            before_removal()
+            if not has_nested_work:
+                self.discard(worktree)
+
+    def discard(self, worktree: Worktree) -> None:
+        """Delete a worktree without saving its files."""
+        (worktree.git_dir / _COMPLETE).unlink(missing_ok=True)
+        remove_tree(worktree.path)
+        with locked(self._clone.state / "worktrees.lock"):
+            self._unregister(worktree)
+
+    def remove_incomplete(self) -> None:
+        """Delete worktrees whose creation or removal was interrupted. They hold no work."""
+        with locked(self._clone.state / "worktrees.lock"):
+            for name in self._names():
+                self._remove_incomplete(Worktree(self._clone, name))
+
+    def _remove_incomplete(self, worktree: Worktree) -> bool:
+        """Delete a worktree if it is incomplete and no process is changing it. Return True if it is gone."""
+        if not worktree.git_dir.exists():
+            return worktree.is_empty()
+        with _directory_lock(worktree, wait=False) as is_free:
+            if not is_free or self.find(worktree.name):
+                return False
+            remove_tree(worktree.path)
+            self._unregister(worktree)
+        return True
+
+    def _unregister(self, worktree: Worktree) -> None:
+        """Remove a worktree's git directory in one rename, so that git never sees a part of it."""
+        partial = self._clone.state / "worktree.partial"
+        remove_tree(partial)
+        with suppress(FileNotFoundError):
+            worktree.git_dir.rename(partial)
+        remove_tree(partial)
+
+    def _names(self) -> list[str]:
+        directory = self._clone.git_dir / "worktrees"
+        return sorted(os.listdir(directory)) if directory.is_dir() else []
+
+    def _git_crypt_keys(self) -> str | None:
+        """Return the directory of the user's git-crypt keys. git-crypt looks for it in each git directory."""
+        candidates = (self._checkout.git_dir / "git-crypt", self._checkout.common_dir / "git-crypt")
+        return next((str(path) for path in candidates if path.is_dir()), None)
+
+
+@contextmanager
+def _directory_lock(worktree: Worktree, *, wait: bool) -> Iterator[bool]:
+    """Lock a worktree against concurrent creation and removal. Yield False if it is locked already."""
+    descriptor = os.open(worktree.git_dir, os.O_RDONLY)
+    try:
+        if wait:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield wait or try_lock(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def name_of(task_id: str) -> str:
-    """A task's id as a part of a branch's name. Different ids have different names."""
-    name = _NOT_IN_A_NAME.sub("-", task_id)
+    """Convert a task id for use in branch and directory names. Different ids get different names."""
+    name = _UNSAFE.sub("-", task_id)
     return name if name == task_id else f"{name}-{hashlib.sha256(task_id.encode()).hexdigest()[:8]}"

@@ -1,0 +1,101 @@
+"""Problems that are not a task's fault and that only a person can fix, such as an unreachable remote.
+
+A blocked task is released without counting a failure and is tried again shortly. Meanwhile it has an open
+question that describes the problem. The question's schema records the kind of problem, so no code has to
+interpret the wording.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from enum import StrEnum
+from typing import Final
+
+from tessera.core.errors import TesseraError
+from tessera.core.limits import PAGE_MAX
+from tessera.library import Tessera
+from tessera.queue.models import Question
+from tessera.worker import Context, Release
+
+RETRY_SECONDS: Final = 5.0
+QUESTION_CHARS_MAX: Final = 2_000
+_TAG: Final = "blocked:"
+# Earlier releases identified these questions only by their text.
+_RELEASED_ENDING: Final = "Can you mend that? Then it lands by itself."
+_RELEASED_TARGET_FAILS: Final = "fails without the branch too"
+
+
+class Kind(StrEnum):
+    """What a task is blocked by."""
+
+    CHECKOUT = "checkout"  # the user's uncommitted changes, rebase or diverged branch
+    REMOTE = "remote"
+    SETUP = "setup"  # the worktree, the setup command, a hook or the signer
+    TARGET_FAILS = "target-fails"  # the check fails on the target branch too
+
+
+class Blocked(Exception):
+    """A task cannot proceed until a person fixes something. The message says what to fix."""
+
+    def __init__(self, kind: Kind, message: str, retry_seconds: float = RETRY_SECONDS) -> None:
+        super().__init__(message)
+        self.kind = kind
+        self.retry_seconds = max(RETRY_SECONDS, retry_seconds)
+
+
+def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str], object]) -> Release:
+    """Tell the user about a problem unless they already know, and return the outcome for the handler.
+
+    `summary` introduces the message, such as "cannot land yet: Fix the parser".
+    """
+    message = str(blocked)
+    if len(message) > QUESTION_CHARS_MAX:
+        message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"
+    text = f"{summary}\n{message}\nTessera keeps trying, and continues as soon as this is fixed."
+    if not any(
+        kind_of(asked) is blocked.kind and (asked.answered_at is None or asked.question == text)
+        for asked in context.handover.questions
+    ):
+        resolve(context)
+        with suppress(TesseraError):  # for example, the task has reached its limit of questions
+            context.ask(text, answer_schema={"$comment": _TAG + blocked.kind})
+        say(text)
+    return Release(blocked.retry_seconds)
+
+
+def resolve(context: Context) -> None:
+    """Close a task's open questions about problems that no longer block it."""
+    for asked in context.handover.questions:
+        if asked.answered_at is None and kind_of(asked) is not None:
+            with suppress(TesseraError):  # a person answered first, or this key may not answer
+                context.store.answer(asked.question_id, "Resolved.", worker=context.lease.worker)
+
+
+def was_answered(context: Context, kind: Kind) -> bool:
+    """Return True if a person has answered the task's question about this kind of problem."""
+    return any(
+        kind_of(asked) is kind and asked.answered_at is not None and asked.answer != "Resolved."
+        for asked in context.handover.questions
+    )
+
+
+def open_questions(store: Tessera, queue: str) -> list[Question]:
+    """Return the open question of each blocked task in a queue."""
+    page = store.questions(queue=queue, open=True, limit=PAGE_MAX)
+    found = list(page.questions)
+    while page.next is not None:
+        page = store.questions(queue=queue, open=True, limit=PAGE_MAX, after=page.next)
+        found += page.questions
+    return [question for question in found if kind_of(question) is not None]
+
+
+def kind_of(question: Question) -> Kind | None:
+    """Return the kind of problem that a question reports, or None if it is an ordinary question."""
+    schema = question.answer_schema
+    tag = schema.get("$comment") if isinstance(schema, dict) else None
+    if isinstance(tag, str) and tag.startswith(_TAG):
+        return next((kind for kind in Kind if _TAG + kind == tag), Kind.SETUP)
+    if question.question.endswith(_RELEASED_ENDING):
+        return Kind.TARGET_FAILS if _RELEASED_TARGET_FAILS in question.question else Kind.CHECKOUT
+    return None

@@ -1,0 +1,85 @@
+"""Agents' branches. Each starts in the private clone, and is copied to the user's repository when it ends."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from tessera.swarm.git.checkout import BRANCH_PREFIXES, HEADS, TASK_BRANCHES, Checkout
+from tessera.swarm.git.clone import Clone
+from tessera.swarm.git.command import GitError
+
+
+class Branches:
+    """The branches named `tessera/TASK/ATTEMPT`, in the user's repository and in the private clone."""
+
+    def __init__(self, checkout: Checkout, clone: Clone) -> None:
+        self._checkout = checkout
+        self._clone = clone
+
+    def prefix(self) -> str:
+        """Return the prefix for new branches."""
+        usual, alternative = BRANCH_PREFIXES
+        conflicting = HEADS + usual.rstrip("/")
+        is_taken = any(conflicting in git.refs(conflicting) for git in (self._checkout.git, self._clone.git))
+        return alternative if is_taken else usual
+
+    @staticmethod
+    def is_task_branch(branch: str) -> bool:
+        """Return True if a branch has one of Tessera's prefixes."""
+        return branch.startswith(BRANCH_PREFIXES)
+
+    def of_task(self, name: str) -> dict[str, str]:
+        """Map the branches of all attempts at a task to their commits, oldest first.
+
+        `name` is the task's id as it appears in branch names.
+        """
+        patterns = [f"{prefix}{name}/" for prefix in TASK_BRANCHES]
+        refs = self._clone.git.refs(*patterns) | self._checkout.git.refs(*patterns)
+        return {ref.removeprefix(HEADS): refs[ref] for ref in sorted(refs, key=lambda ref: (len(ref), ref))}
+
+    def contain(self, commit: str) -> bool:
+        """Return True if a commit is part of any branch in the user's repository, or of a fetched target."""
+        git = self._checkout.git
+        return git.resolve(commit) is not None and bool(git.refs("--count=1", f"--contains={commit}"))
+
+    def publish(self, branch: str, commit: str) -> str:
+        """Point a branch in the user's repository at a commit of the clone, and return the branch's name.
+
+        If the user has checked out that branch or committed on it, a new name is used.
+        """
+        git = self._checkout.git
+        current = git.resolve(HEADS + branch)
+        if current == commit:
+            return branch
+        self._clone.export_commit(commit)
+        if current and (self._checkout.checked_out_in(branch) or not git.is_ancestor(current, commit)):
+            return self.publish(f"{branch}.{commit[:8]}", commit)
+        git.run("update-ref", HEADS + branch, commit, current or "")
+        return branch
+
+    def delete(self, branch: str, *, if_part_of: str) -> bool:
+        """Delete a branch if the commit `if_part_of` contains it. Return True if the branch is gone.
+
+        A branch that is checked out stays.
+        """
+        is_gone = True
+        for git in (self._checkout.git, self._clone.git):
+            line = git.text("for-each-ref", "--format=%(objectname) %(worktreepath)", HEADS + branch)
+            commit, _, worktree = line.partition(" ")
+            if commit:
+                is_obsolete = not worktree and git.is_ancestor(commit, if_part_of)
+                is_gone &= is_obsolete and git.succeeds("update-ref", "-d", HEADS + branch, commit)
+        return is_gone
+
+    def collect_garbage(self) -> None:
+        """Drop the clone's copies of branches that the user has deleted, and let git pack the clone.
+
+        Call this only while no agent is running.
+        """
+        git, kept = self._clone.git, self._checkout.git.refs(*TASK_BRANCHES)
+        lines = git.text("for-each-ref", "--format=%(refname) %(worktreepath)", *TASK_BRANCHES).splitlines()
+        with suppress(GitError):
+            for ref, _, worktree in (line.partition(" ") for line in lines):
+                if not worktree and ref not in kept:
+                    git.run("update-ref", "-d", ref)
+            git.run("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto", "--quiet")

@@ -1,0 +1,171 @@
+"""The user's checkout. Tessera reads it, adds finished task branches to it, and fast-forwards the target."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.swarm.git import stale_locks
+from tessera.swarm.git.command import Git, GitError, environment
+
+CONTROL_DIRECTORY: Final = ".tessera"  # in the checkout's root; holds locks and the web UI's key
+HEADS: Final = "refs/heads/"
+# Git cannot have both `tessera` and `tessera/…`, so the second prefix is used if a branch has that name.
+BRANCH_PREFIXES: Final = ("tessera/", "tessera-agents/")
+TASK_BRANCHES: Final = tuple(HEADS + prefix for prefix in BRANCH_PREFIXES)
+GIT_VERSION_MIN: Final = (2, 31)
+_DEFAULT_IDENTITY: Final = {
+    "GIT_AUTHOR_NAME": "Tessera",
+    "GIT_AUTHOR_EMAIL": "tessera@localhost",
+    "GIT_COMMITTER_NAME": "Tessera",
+    "GIT_COMMITTER_EMAIL": "tessera@localhost",
+}
+# Lock files that Tessera's own commands take in the user's repository.
+_OWN_LOCKS: Final = (
+    *(f"{prefix}**/*.lock" for prefix in (*TASK_BRANCHES, "refs/tessera/")),
+    "packed-refs.lock",
+    "packed-refs.new",
+)
+
+
+class Checkout:
+    """The git working tree that contains a directory."""
+
+    def __init__(self, directory: Path, *, create_first_commit: bool = False) -> None:
+        """Find the checkout.
+
+        Raise `InvalidRequest` if git is missing or too old, if `directory` is not in a working tree, or if
+        the repository has no commit and `create_first_commit` is false.
+        """
+        self.root, self.git_dir, self.common_dir = _locate(directory)
+        env = environment()
+        if not Git(self.git_dir, self.root).succeeds("var", "GIT_COMMITTER_IDENT"):
+            env |= _DEFAULT_IDENTITY
+        self.git = Git(self.git_dir, self.root, env, self.remove_stale_locks)
+        if self.git.resolve("HEAD") is not None:
+            return
+        if not create_first_commit:
+            raise InvalidRequest(
+                f"{self.root} has no commit for agents to start from."
+                " Create one: git commit --allow-empty -m 'Initial commit'"
+            )
+        self.git.run("commit", "--quiet", "--allow-empty", "--only", "--no-gpg-sign", "-m", "Initial commit")
+
+    def current_branch(self) -> str:
+        """Return the name of the checked-out branch. Raise `InvalidRequest` if HEAD is detached."""
+        ref = self.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1))
+        if not ref:
+            raise InvalidRequest(
+                f"{self.root} is not on a branch: run `git switch` with the branch that work should land in"
+            )
+        return ref.removeprefix(HEADS)
+
+    def commit_of(self, name: str) -> str:
+        """Return the commit of a branch, or else of any other revision with this name.
+
+        Raise `InvalidRequest` if there is none.
+        """
+        commit = self.git.resolve(HEADS + name) or self.git.resolve(name)
+        if commit is None:
+            raise InvalidRequest(f"{self.root} has no branch or commit {name!r}")
+        return commit
+
+    def task_branches(self, *filters: str) -> dict[str, str]:
+        """Map the names of agents' branches to their commits. `filters` are options of `git for-each-ref`."""
+        refs = self.git.refs(*filters, *TASK_BRANCHES)
+        return {ref.removeprefix(HEADS): commit for ref, commit in refs.items()}
+
+    def checked_out_in(self, branch: str) -> Path | None:
+        """Return the working tree in which a branch is checked out, or None."""
+        lines = self.git.text("for-each-ref", "--format=%(refname) %(worktreepath)", HEADS + branch)
+        paths = dict(line.split(" ", 1) for line in lines.splitlines())
+        return Path(path) if (path := paths.get(HEADS + branch)) else None
+
+    def git_in(self, working_tree: Path) -> Git:
+        """Return a git runner for any of the repository's working trees."""
+        linked = {path: git_dir for git_dir, path in self.linked_worktrees().items()}
+        if working_tree.resolve() == self.root:
+            return self.git
+        return Git(linked.get(working_tree.resolve(), self.common_dir), working_tree, self.git.env)
+
+    def linked_worktrees(self) -> dict[Path, Path]:
+        """Map the git directory of each linked worktree to the worktree's recorded location."""
+        found = {}
+        for file in stale_locks.find(self.common_dir, "worktrees/*/gitdir"):
+            with suppress(FileNotFoundError):
+                found[file.parent] = Path(file.parent, file.read_text().strip()).resolve().parent
+        return found
+
+    def directories(self) -> list[Path]:
+        """Return the directories in which a git process could be working on this repository."""
+        return [self.root, self.common_dir, self.common_dir.parent, *self.linked_worktrees().values()]
+
+    def remove_stale_locks(self) -> None:
+        """Remove lock files that Tessera's git commands left behind when they were killed."""
+        locks = [lock for pattern in _OWN_LOCKS for lock in stale_locks.find(self.common_dir, pattern)]
+        stale_locks.remove(locks, self.directories())
+
+    def hooks_directory(self) -> Path:
+        """Return the directory of the user's git hooks, following `core.hooksPath`."""
+        return Path(self.git.text("rev-parse", "--path-format=absolute", "--git-path", "hooks", hooks=True))
+
+    def control_path(self, *names: str) -> Path:
+        """Return a path in `.tessera`. Create that directory, which git ignores, if necessary."""
+        directory = self.root / CONTROL_DIRECTORY
+        directory.mkdir(exist_ok=True)
+        ignore = directory / ".gitignore"
+        if not ignore.exists() or not ignore.stat().st_size:
+            ignore.write_text("*\n")
+        return directory.joinpath(*names)
+
+    def ignore_store(self, path: str) -> None:
+        """Make git ignore a store's files if they are in the checkout, without editing `.gitignore`."""
+        if not Path(path).is_relative_to(self.root):
+            return
+        line, exclude = self._exclude_line(path), self.common_dir / "info" / "exclude"
+        exclude.parent.mkdir(exist_ok=True)
+        content = exclude.read_bytes() if exclude.exists() else b""
+        if line not in content:
+            with exclude.open("ab") as file:
+                file.write(line if not content or content.endswith(b"\n") else b"\n" + line)
+
+    def unignore_store(self, path: str) -> None:
+        """Undo `ignore_store`."""
+        exclude = self.common_dir / "info" / "exclude"
+        if Path(path).is_relative_to(self.root) and exclude.exists():
+            exclude.write_bytes(exclude.read_bytes().replace(self._exclude_line(path), b""))
+
+    def _exclude_line(self, path: str) -> bytes:
+        return f"/{Path(path).relative_to(self.root)}*\n".encode()
+
+
+def _locate(directory: Path) -> tuple[Path, Path, Path]:
+    """Return the root, the git directory and the common git directory of the checkout at `directory`."""
+    git = Git(None, directory)
+    try:
+        version = git.text("version")
+    except FileNotFoundError:
+        raise InvalidRequest("git is not installed, or not in the PATH") from None
+    except GitError as error:
+        raise InvalidRequest(str(error)) from None
+    if tuple(map(int, re.findall(r"\d+", version)[:2])) < GIT_VERSION_MIN:
+        needed = ".".join(map(str, GIT_VERSION_MIN))
+        raise InvalidRequest(f"agents need git {needed} or newer, but this is {version}: upgrade git")
+    try:
+        paths = git.text(
+            "rev-parse", "--path-format=absolute", "--show-toplevel", "--git-dir", "--git-common-dir"
+        )
+    except GitError as error:
+        if git.succeeds("rev-parse", "--git-dir"):
+            raise InvalidRequest(
+                f"{directory} is a bare repository or a git directory: run this in one of its worktrees"
+                " (`git worktree list` shows them)"
+            ) from None
+        if "not a git repository" in str(error):
+            raise InvalidRequest(f"{directory} is not in a git repository: run `git init` there") from None
+        raise InvalidRequest(f"git cannot open {directory}: {error}") from None
+    root, git_dir, common_dir = map(Path, paths.split("\n"))
+    return root, git_dir, common_dir

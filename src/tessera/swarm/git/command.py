@@ -1,0 +1,204 @@
+"""Run git commands against an explicitly named repository, independently of the user's display settings.
+
+Why: docs/decisions/swarm.md#git-may-be-killed-too
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from tessera.core.errors import Unavailable
+from tessera.core.runtime import real_runtime
+
+NETWORK_SECONDS: Final = 600.0  # time limit of a fetch or push
+LOCK_TRIES: Final = 5
+LOCK_RETRY_SECONDS: Final = 0.3
+_LOCKED: Final = re.compile(r"\.(lock|new)'?: File exists|Another git process")
+_CHILD_KILLED: Final = re.compile(r"^error: \S+ died of signal 9$", re.MULTILINE)
+# Other GIT_ variables are dropped, because they can redirect a command to another repository.
+_INHERITED: Final = (
+    "GIT_AUTHOR_",
+    "GIT_COMMITTER_",
+    "GIT_CONFIG",
+    "GIT_SSH",
+    "GIT_SSL_",
+    "GIT_ASKPASS",
+    "GIT_LFS_",
+)
+_OVERRIDES: Final = (
+    "color.ui=false",
+    "core.fsmonitor=",
+    "core.fsync=committed,reference",
+    "core.quotePath=false",
+    "core.safecrlf=false",
+    "fetch.recurseSubmodules=false",
+    "gc.auto=0",
+    "i18n.commitEncoding=UTF-8",
+    "i18n.logOutputEncoding=UTF-8",
+    "log.follow=false",
+    "log.showSignature=false",
+    "maintenance.auto=false",
+    "merge.autoStash=false",
+    "merge.verifySignatures=false",
+    "rerere.enabled=false",
+    "submodule.recurse=false",
+)
+_NO_HOOKS: Final = f"core.hooksPath={os.devnull}"  # `--no-verify` skips only some hooks
+
+
+class GitError(Exception):
+    """A git command failed. The message is git's output."""
+
+
+class GitKilled(Unavailable):
+    """A git command was killed, which indicates no problem with the repository or the task."""
+
+
+def environment() -> dict[str, str]:
+    """Return this process's environment, adjusted so that git never prompts and prints English."""
+    env = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("GIT_") or name.startswith(_INHERITED)
+    }
+    return env | {"LC_ALL": "C", "GIT_TERMINAL_PROMPT": "0", "GIT_EDITOR": "true"}
+
+
+@dataclass(frozen=True)
+class Git:
+    """Runs git commands in one repository.
+
+    Commands name `git_dir` and `work_tree` explicitly. A damaged worktree therefore cannot make git fall back
+    to a repository in a parent directory.
+    """
+
+    git_dir: Path | None  # None only for commands that find or create a repository
+    work_tree: Path | None = None
+    env: Mapping[str, str] = field(default_factory=environment)
+    on_locked: Callable[[], object] = lambda: None  # removes stale lock files before a retry
+
+    def run(
+        self,
+        *args: str,
+        stdin: bytes = b"",
+        env: Mapping[str, str] | None = None,
+        exit_codes: Collection[int] = (0,),
+        hooks: bool = False,
+        timeout: float | None = None,
+        pass_fds: Sequence[int] = (),
+    ) -> bytes:
+        """Run a command and return its stdout. Retry briefly while another git process holds a lock.
+
+        Git runs in its own session, so it finishes even if this process is killed.
+
+        Raises:
+            GitError: The exit code is not in `exit_codes`, or the command ran longer than `timeout`.
+            GitKilled: The command was killed.
+        """
+        settings = _OVERRIDES if hooks else (*_OVERRIDES, _NO_HOOKS)
+        argv = ["git", *(word for setting in settings for word in ("-c", setting)), *self._location(), *args]
+        for attempt in range(1, LOCK_TRIES + 1):
+            result = self._execute(argv, stdin, {**self.env, **(env or {})}, timeout, pass_fds)
+            if result is None:
+                raise GitError(f"git {args[0]} did not finish within {timeout:g} seconds")
+            code = result.returncode
+            if code in exit_codes:
+                return result.stdout
+            message = b"\n".join(filter(None, (result.stderr.strip(), result.stdout.strip())))
+            error = message.decode(errors="replace")
+            if code < 0 or _CHILD_KILLED.search(error):
+                raise GitKilled("git was killed: try again")
+            if attempt == LOCK_TRIES or not _LOCKED.search(error):
+                break
+            real_runtime().sleep(LOCK_RETRY_SECONDS)
+            if attempt > 1:
+                self.on_locked()
+        raise GitError(error or f"git {args[0]} exited with code {code}")
+
+    def text(self, *args: str, **options: Any) -> str:
+        """Run a command and return its stdout as text, without trailing newlines."""
+        return self.run(*args, **options).decode(errors="replace").rstrip("\n")
+
+    def fields(self, *args: str, **options: Any) -> list[str]:
+        """Run a command that was given `-z`, and return the NUL-terminated fields of its stdout."""
+        return [os.fsdecode(field) for field in self.run(*args, **options).split(b"\0")[:-1]]
+
+    def succeeds(self, *args: str, **options: Any) -> bool:
+        """Run a command and return True if it succeeds."""
+        try:
+            self.run(*args, **options)
+        except GitError:
+            return False
+        return True
+
+    def resolve(self, revision: str) -> str | None:
+        """Return the id of the commit that a revision names, or None if there is no such commit."""
+        args = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{revision}^{{commit}}")
+        return self.text(*args, exit_codes=(0, 1)) or None
+
+    def is_ancestor(self, commit: str, descendant: str) -> bool:
+        """Return True if `descendant` is `commit` or has it in its history."""
+        return commit == descendant or self.succeeds("merge-base", "--is-ancestor", commit, descendant)
+
+    def refs(self, *args: str) -> dict[str, str]:
+        """Map the full names of refs to their object ids. `args` are passed to `git for-each-ref`."""
+        lines = self.run("for-each-ref", "--format=%(refname) %(objectname)", *args).splitlines()
+        return {name: commit for name, _, commit in (os.fsdecode(line).rpartition(" ") for line in lines)}
+
+    def changed_files(self, before: str, after: str, *options: str) -> list[str]:
+        """Return the paths that differ between two commits. `options` are passed to `git diff-tree`."""
+        return self.fields("diff-tree", "-r", "-z", "--name-only", "--no-renames", *options, before, after)
+
+    def is_enabled(self, setting: str) -> bool:
+        """Return True if a boolean git setting is true."""
+        return self.text("config", "--type=bool", "--get", setting, exit_codes=(0, 1)) == "true"
+
+    def fetch(self, source: str | Path, *refspecs: str) -> None:
+        """Fetch objects from a remote or a local repository. Update only the refs that `refspecs` name."""
+        is_local = isinstance(source, Path)
+        self.run(
+            *("-c", "protocol.version=2", *(("-c", "protocol.file.allow=always") if is_local else ())),
+            *("fetch", "--quiet", "--no-tags", "--no-prune", "--no-write-fetch-head", "--refmap="),
+            *(("--update-shallow",) if is_local else ()),
+            *("--", str(source), *refspecs),
+            env={"GIT_NO_LAZY_FETCH": "0"} if is_local else None,  # the source may be a partial clone
+            timeout=NETWORK_SECONDS,
+        )
+
+    def _location(self) -> list[str]:
+        if self.git_dir is None:
+            return []
+        return [f"--git-dir={self.git_dir}", *([f"--work-tree={self.work_tree}"] if self.work_tree else [])]
+
+    def _execute(
+        self, argv: list[str], stdin: bytes, env: Mapping[str, str], timeout: float | None, fds: Sequence[int]
+    ) -> subprocess.CompletedProcess[bytes] | None:
+        """Run git once. Return None if it times out."""
+        directory = self.work_tree or self.git_dir
+        if directory is not None and not directory.is_dir():
+            raise GitError(f"{directory} does not exist")
+        with subprocess.Popen(  # noqa: S603
+            argv,
+            cwd=directory,
+            env=env,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+            pass_fds=fds,
+        ) as process:
+            try:
+                stdout, stderr = process.communicate(stdin, timeout)
+            except subprocess.TimeoutExpired:
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGTERM)
+                return None
+        return subprocess.CompletedProcess(argv, process.returncode, stdout, stderr)

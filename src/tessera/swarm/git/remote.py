@@ -1,0 +1,100 @@
+"""The remote that a swarm follows.
+
+Fetches and pushes run in the user's repository, so credentials, URL rewrites and Git LFS work as they do for
+the user. Finished work travels between machines as `refs/tessera/work/COMMIT`. These refs are not branches,
+so they start no CI run and appear in no branch list.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.file_lock import locked
+from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.clone import Clone
+from tessera.swarm.git.command import NETWORK_SECONDS, GitError
+
+WORK_REFS: Final = "refs/tessera/work/"
+FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
+_PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
+
+
+class Remote:
+    """A remote of the user's repository, given by name or by URL."""
+
+    def __init__(self, checkout: Checkout, clone: Clone, name: str) -> None:
+        """Raise `InvalidRequest` if `name` is neither a configured remote nor a URL or path."""
+        self.name = name
+        self._checkout = checkout
+        self._clone = clone
+        self._git = checkout.git
+        self._is_configured = name in self._git.text("remote").split()
+        if not (self._is_configured or {":", "/"} & set(name)):
+            raise InvalidRequest(f"push: this repository has no remote {name!r}: see `git remote --verbose`")
+        # A URL can contain a token, which must not appear in messages.
+        self.label = name if self._is_configured else "the remote"
+
+    def fetch(self, branch: str) -> str | None:
+        """Fetch a branch and return its commit, or None if the remote does not have the branch.
+
+        The user's remote-tracking branch is not updated. Raise `GitError` if the remote is unreachable.
+        """
+        ref = FETCHED_REFS + hashlib.sha256(f"{self.name} {branch}".encode()).hexdigest()[:12]
+        with locked(self._clone.state / "fetch.lock"):
+            try:
+                self._git.fetch(self.name, f"+{HEADS}{branch}:{ref}")
+            except GitError as error:
+                if "couldn't find remote ref" in str(error):
+                    return None
+                raise
+            commit = self._git.resolve(ref)
+        assert commit is not None
+        self._clone.import_commit(commit)
+        return commit
+
+    def push(self, commit: str, branch: str, *, replacing: str | None = None) -> None:
+        """Move the remote's branch to a commit of the clone. The user's `pre-push` hook runs.
+
+        Without `replacing`, the push must be a fast-forward. With it, the branch must be at that commit.
+        """
+        self._clone.export_commit(commit)
+        force = [f"--force-with-lease={HEADS}{branch}:{replacing}"] if replacing else []
+        refspec = f"{commit}:{HEADS}{branch}"
+        self._git.run(*_PUSH, *force, "--", self.name, refspec, hooks=True, timeout=NETWORK_SECONDS)
+
+    def dropped_commits(self, branch: str, local: str, remote: str) -> bool:
+        """Return True if the local branch has commits that the remote's branch once had and has lost."""
+        tracking = f"refs/remotes/{self.name}/{branch}"
+        if not self._is_configured or self._git.resolve(tracking) is None:
+            return False
+        last_shared = self._git.text("merge-base", "--fork-point", tracking, local, exit_codes=(0, 1))
+        return bool(last_shared) and not self._git.is_ancestor(last_shared, remote)
+
+    def track(self, branch: str, commit: str) -> None:
+        """Update the remote-tracking branch, as `git pull` would have when it fetched `commit`."""
+        tracking = f"refs/remotes/{self.name}/{branch}"
+        current = self._git.resolve(tracking) if self._is_configured else None
+        if current not in (None, commit) and self._git.is_ancestor(current, commit):
+            self._git.succeeds("update-ref", tracking, commit, current)
+
+    def push_work(self, commit: str) -> None:
+        """Make a finished commit of the user's repository available to other machines."""
+        if any((self._checkout.common_dir / "lfs" / "objects").glob("*")):  # done by `pre-push` otherwise
+            self._git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
+        self._git.run(*_PUSH, "--", self.name, f"{commit}:{WORK_REFS}{commit}", timeout=NETWORK_SECONDS)
+
+    def fetch_work(self, commit: str) -> bool:
+        """Fetch a commit that another machine has pushed. Return False if that fails."""
+        with suppress(GitError):
+            self._git.fetch(self.name, WORK_REFS + commit)
+        return self._clone.import_commit(commit)
+
+    def delete_work(self, commits: Collection[str]) -> None:
+        """Delete the refs of work that has landed. A failure only leaves unused refs behind."""
+        refspecs = [f":{WORK_REFS}{commit}" for commit in commits]
+        if refspecs:
+            self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)

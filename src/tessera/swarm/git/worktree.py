@@ -1,0 +1,249 @@
+"""Operations inside one worktree of the private clone: merging, staging and committing."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.swarm.git import state_directory
+from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.clone import Clone, quoted
+from tessera.swarm.git.command import Git, GitError
+
+SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase that nobody enters
+_OPERATIONS: Final = {
+    "rebase-merge": "rebase",
+    "rebase-apply": "rebase",
+    "sequencer": "cherry-pick or revert",
+    "CHERRY_PICK_HEAD": "cherry-pick",
+    "BISECT_START": "bisect",
+}
+_GENERATED: Final = "tessera-generated"
+_PATTERN_SYNTAX: Final = re.compile(r"([\\*?\[ ])")
+
+
+class Worktree:
+    """A worktree of the private clone.
+
+    Attributes:
+        name: The name of the worktree's directory, which is unique in the clone.
+        path: The directory with the files.
+        git_dir: The worktree's own git directory. It is deleted with the worktree, so it is also the place
+            for Tessera's notes about the worktree.
+    """
+
+    def __init__(self, clone: Clone, name: str) -> None:
+        self.name = name
+        self.path = clone.state / "worktrees" / name
+        self.git_dir = clone.git_dir / "worktrees" / name
+        self.git = Git(self.git_dir, self.path, clone.git.env, clone.remove_stale_locks)
+
+    def head(self) -> str:
+        """Return the checked-out commit."""
+        return self.git.text("rev-parse", "--verify", "HEAD")
+
+    def branch(self) -> str | None:
+        """Return the checked-out branch, or None if HEAD is detached."""
+        return self.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1)).removeprefix(HEADS) or None
+
+    def repair_link(self) -> None:
+        """Write the `.git` file that connects the directory to the clone, in case a command damaged it."""
+        link, content = self.path / ".git", os.fsencode(f"gitdir: {self.git_dir}\n")
+        with suppress(OSError):
+            if not link.is_symlink() and link.read_bytes() == content:
+                return
+        state_directory.remove_tree(link)
+        self.path.mkdir(parents=True, exist_ok=True)
+        link.write_bytes(content)
+
+    def is_empty(self) -> bool:
+        """Return True if the directory is missing or has no files at all, not even `.git`."""
+        return not self.path.is_dir() or not any(self.path.iterdir())
+
+    def unfinished_operation(self) -> str | None:
+        """Return the name of a git operation, such as "rebase", that was started and not finished."""
+        return next((name for file, name in _OPERATIONS.items() if (self.git_dir / file).exists()), None)
+
+    def reset(self, commit: str) -> None:
+        """Check out a commit on a detached HEAD, discarding changes to tracked files."""
+        self.git.run("update-ref", "--no-deref", "HEAD", commit)
+        self.git.run("reset", "--quiet", "--hard", commit)
+
+    def merge(self, commit: str, *options: str) -> list[str]:
+        """Merge a commit without committing, and return the files that have conflicts.
+
+        `options` are passed to `git merge`. Raise `GitError` if the merge cannot start.
+        """
+        return self._apply("merge", "--no-commit", "--no-stat", *(options or ["--no-ff"]), commit)
+
+    def cherry_pick(self, commit: str) -> list[str]:
+        """Apply a commit's changes without committing, and return the files that have conflicts."""
+        return self._apply("cherry-pick", "--no-commit", commit)
+
+    def _apply(self, *command: str) -> list[str]:
+        # Git refuses to overwrite a file that looks modified, but does overwrite a missing one.
+        unnormalized = self._unnormalized(self._modified())
+        for name in unnormalized:
+            (self.path / name).unlink()
+        try:
+            self.git.run(*command)
+        except GitError:
+            entries = self.git.fields("ls-files", "--unmerged", "-z")
+            if not entries:
+                raise
+            return list(dict.fromkeys(entry.partition("\t")[2] for entry in entries))
+        finally:
+            if missing := [name for name in unnormalized if not (self.path / name).exists()]:
+                self.git.succeeds("checkout-index", "--quiet", "-z", "--stdin", stdin=_joined(missing))
+        return []
+
+    def has_changes(self) -> bool:
+        """Return True if there are uncommitted changes, apart from those that the setup command made."""
+        changed = set(self._modified()) - set(self._untouched())
+        return bool(changed or self._untracked() or self.staged_files())
+
+    def stage(self) -> None:
+        """Stage all changes, except in files that only look modified or that only setup has changed."""
+        pathspecs = [".", *(f":(exclude,literal){name}" for name in self._untouched())]
+        self.git.run(
+            "add", "--all", "--pathspec-from-file=-", "--pathspec-file-nul", stdin=_joined(pathspecs)
+        )
+
+    def staged_files(self) -> list[str]:
+        """Return the files that the next commit would change."""
+        return self.git.fields("diff-index", "--cached", "--name-only", "--no-renames", "-z", "HEAD", "--")
+
+    def is_merging(self) -> bool:
+        """Return True if the next commit will conclude a merge."""
+        return (self.git_dir / "MERGE_HEAD").exists()
+
+    def commit(self, message: str, *, sign: bool = False, amend: bool = False) -> bool:
+        """Commit what is staged, without hooks. Return False if there was nothing to commit.
+
+        If signing fails, the commit is made unsigned, so that no work is lost. Landing never adds such a
+        commit to a signed history.
+        """
+        if not (amend or self.is_merging() or self.staged_files()):
+            return False
+        command = ["commit", "--quiet", "--allow-empty", "--cleanup=whitespace", "--file=-"]
+        command += ["--amend"] if amend else []
+        text = message.encode(errors="replace").replace(b"\0", b"")
+        if not (sign and self.git.succeeds(*command, "--gpg-sign", stdin=text, timeout=SIGNING_SECONDS)):
+            self.git.run(*command, "--no-gpg-sign", stdin=text)
+        return True
+
+    def mark_generated(self) -> None:
+        """Keep the current uncommitted changes out of later commits. Call this after preparing the worktree.
+
+        New files become ignored in this worktree. Changes to tracked files, such as a rewritten lock file,
+        are left out unless the file changes again.
+        """
+        generated = {name: _fingerprint(self.path / name) for name in self._modified()}
+        (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(_by_bytes(generated)))
+        if not (untracked := self._untracked("--directory", "--no-empty-directory")):
+            return
+        ignore = self.git_dir / "tessera-ignore"
+        rules = ignore.read_bytes() if ignore.exists() else self._global_ignore_rules()
+        patterns = ["/" + _PATTERN_SYNTAX.sub(r"\\\1", name) for name in untracked if "\n" not in name]
+        ignore.write_bytes(rules + os.fsencode("\n" + "\n".join(patterns) + "\n"))
+        with (self.git_dir / "config.worktree").open("a") as config:
+            config.write(f"[core]\n\texcludesFile = {quoted(str(ignore))}\n")
+
+    def files_with_conflict_markers(self, base: str) -> list[str]:
+        """Return the files that changed since `base` and have gained conflict markers."""
+        changed = self.git.fields("diff-index", "--name-only", "--no-renames", "-z", base, "--")
+        return [
+            name
+            for name in changed
+            if (markers := _conflict_markers(_content(self.path / name)))
+            and markers > _conflict_markers(self.git.run("show", f"{base}:{name}", exit_codes=(0, 128)))
+        ]
+
+    def ignored_files(self) -> list[str]:
+        """Return the files and directories that git ignores."""
+        return self._untracked("--ignored", "--directory", "--no-empty-directory")
+
+    def _untracked(self, *options: str) -> list[str]:
+        return self.git.fields("ls-files", "--others", "--exclude-standard", "-z", *options)
+
+    def _modified(self) -> list[str]:
+        """Return the tracked files that differ from the index, without files that have conflicts."""
+        self.git.run("update-index", "-q", "--unmerged", "--refresh", exit_codes=(0, 1))
+        fields = self.git.fields("diff-files", "--name-status", "--ignore-submodules", "-z")
+        changes = list(zip(fields[::2], fields[1::2], strict=True))
+        conflicts = {name for status, name in changes if status == "U"}
+        return [name for _, name in changes if name not in conflicts]
+
+    def _untouched(self) -> list[str]:
+        """Return the files that differ from the index although no agent has changed them."""
+        generated: dict[bytes, bytes] = {}
+        with suppress(OSError, msgspec.DecodeError):
+            generated = msgspec.msgpack.decode((self.git_dir / _GENERATED).read_bytes())
+        modified = self._modified()
+        return self._unnormalized(modified) + [
+            name
+            for name in modified
+            if (before := generated.get(os.fsencode(name))) and before == _fingerprint(self.path / name)
+        ]
+
+    def _unnormalized(self, modified: list[str]) -> list[str]:
+        """Return the modified files that have exactly the bytes and mode of their index entry.
+
+        Such a file was committed before `.gitattributes` asked for other line endings.
+        """
+        if not modified:
+            return []
+        wanted, found = set(modified), []
+        for entry in self.git.fields("ls-files", "--stage", "-z"):
+            info, _, name = entry.partition("\t")
+            file = self.path / name
+            if name in wanted and file.is_file() and not file.is_symlink():
+                mode, blob, _ = info.split()
+                is_same_mode = mode == ("100755" if file.stat().st_mode & 0o100 else "100644")
+                if is_same_mode and _blob_id(file, like=blob) == blob:
+                    found.append(name)
+        return found
+
+    def _global_ignore_rules(self) -> bytes:
+        file = self.git.text("config", "--type=path", "--get", "core.excludesFile", exit_codes=(0, 1))
+        config_home = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
+        return _content(Path(file or Path(config_home, "git", "ignore")))
+
+
+def _joined(names: Iterable[str]) -> bytes:
+    return b"".join(os.fsencode(name) + b"\0" for name in names)
+
+
+def _by_bytes(by_name: dict[str, bytes]) -> dict[bytes, bytes]:
+    return {os.fsencode(name): value for name, value in by_name.items()}
+
+
+def _content(file: Path) -> bytes:
+    try:
+        return file.read_bytes() if file.is_file() else b""
+    except OSError:
+        return b""
+
+
+def _fingerprint(file: Path) -> bytes:
+    mode = file.lstat().st_mode if os.path.lexists(file) else 0
+    return hashlib.sha256(b"%d\0" % mode + _content(file)).digest()
+
+
+def _blob_id(file: Path, *, like: str) -> str:
+    """Return the id that git gives to a file's exact bytes, with the hash function of the id `like`."""
+    digest = hashlib.new("sha1" if len(like) == 40 else "sha256", b"blob %d\0" % file.stat().st_size)
+    with file.open("rb") as content:
+        return hashlib.file_digest(content, lambda: digest).hexdigest()
+
+
+def _conflict_markers(content: bytes) -> int:
+    lines = content.splitlines()
+    return sum(line.startswith(b"<<<<<<< ") for line in lines) if b"=======" in lines else 0

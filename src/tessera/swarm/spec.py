@@ -1,0 +1,23 @@
+"""The complete description of one worker process, built from `swarm.toml` or from command-line flags."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from tessera.swarm.config import Agents, Budget, Landing, Workspace
+
+
+class WorkerSpec(Struct, frozen=True):
+    """Everything that a worker needs in order to run agents on a repository, or to land their branches."""
+
+    name: str
+    repository: str  # a directory of the user's checkout
+    queues: tuple[str, ...]  # the queues of the user's tasks, also for a worker that lands branches
+    agents: Agents | None = None  # None for a worker that lands branches
+    argv: tuple[str, ...] = ()  # runs in place of `agents.command`, without a shell
+    resumes: tuple[Agents, ...] = ()  # other programs whose unfinished conversations this worker continues
+    lands: bool = True  # enqueue a landing for each finished branch
+    budgets: dict[str, Budget] = {}  # by queue
+    workspace: Workspace = Workspace()
+    landing: Landing = Landing()  # `landing.into` is also the branch from which tasks start
+    poll_seconds: float = 2
