@@ -1,9 +1,10 @@
-"""Which files a task may change: those below the paths that it has alone (`path:src`), or, if it names none,
-all that no other task has.
+"""Git hooks for the commits that an agent makes itself. They enforce path locks and reject `git stash`.
 
-Run as a program, this is the `pre-commit` hook of an agent's session. Git is told of it by the environment:
-neither the repository nor the user's settings change. The repository's own hooks run as before. A second
-hook refuses `git stash`.
+A task that locks paths (`path:src`) may change only files below them. A task that locks none may change any
+file that no other task has locked.
+
+The hooks are activated through the agent's environment, so no git config file changes. Each one then runs the
+repository's hook of the same name. Run as a program, this module is the path check of the `pre-commit` hook.
 """
 
 from __future__ import annotations
@@ -14,21 +15,46 @@ import shlex
 import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from tessera import models
 from tessera.app import open as open_store
 from tessera.core.errors import TesseraError
-from tessera.library import Tessera
-from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.clone import quoted
+
+if TYPE_CHECKING:
+    from tessera import models
+    from tessera.library import Tessera
+    from tessera.swarm.git.worktree import Worktree
 
 PATH: Final = "path:"
-SHOWN_MAX: Final = 20  # files in one message
-_SPECIAL: Final = re.compile(r"[=*?\[\\]")  # in a path that git takes for a pattern
-_HAS_MERGE: Final = "git rev-parse --verify --quiet MERGE_HEAD > /dev/null"  # it brings the work of others
-_STAGED: Final = "git diff --cached --name-only --no-renames -z"
-# The stash belongs to the repository, not to a worktree. The last lines pass the input on.
-_NO_STASH: Final = """\
+FILES_SHOWN_MAX: Final = 20
+_PATTERN_SYNTAX: Final = re.compile(r"[=*?\[\\]")  # cannot appear literally in an `includeIf` condition
+_HOOKS: Final = (
+    "applypatch-msg",
+    "commit-msg",
+    "post-applypatch",
+    "post-checkout",
+    "post-commit",
+    "post-index-change",
+    "post-merge",
+    "post-rewrite",
+    "pre-applypatch",
+    "pre-auto-gc",
+    "pre-commit",
+    "pre-merge-commit",
+    "pre-push",
+    "pre-rebase",
+    "prepare-commit-msg",
+    "reference-transaction",
+    "sendemail-validate",
+)
+# A merge is exempt, because it contains the work of other tasks.
+_CHECK_PATHS: Final = """\
+git rev-parse --verify --quiet MERGE_HEAD > /dev/null ||
+  git diff-index --cached --name-only --no-renames -z HEAD -- | {python} -P -m {module} || exit 1
+"""
+# All worktrees share one stash. The last three lines restore stdin for the repository's hook.
+_REJECT_STASH: Final = """\
 changes=$(cat)
 case "$1 $changes" in "prepared "*" "*[1-9a-f]*" refs/stash")
   case "$changes" in *" $(git rev-parse --verify --quiet refs/stash) refs/stash") ;; *)
@@ -37,106 +63,110 @@ case "$1 $changes" in "prepared "*" "*[1-9a-f]*" refs/stash")
 esac
 exec <<END
 $changes
-END"""
+END
+"""
+# The repository's hook is located on each call, because `husky` may install it at any time. It runs without
+# Tessera's hooks: lint-staged needs the stash, and lefthook reinstalls itself in the active hooks directory.
+_RUN_REPOSITORY_HOOK: Final = """\
+ours={parameter}
+case "$GIT_CONFIG_PARAMETERS" in *"$ours"*) ;; *) exit 0 ;; esac
+GIT_CONFIG_PARAMETERS="${{GIT_CONFIG_PARAMETERS%%"$ours"*}}'tessera.hooks=off'${{GIT_CONFIG_PARAMETERS#*"$ours"}}"
+hook=$(git rev-parse --path-format=absolute --git-path hooks)/{name}
+if [ -f "$hook" ] && [ -x "$hook" ]; then exec "$hook" "$@"; fi
+"""
+
+
+def environment(worktree: Worktree, directory: Path, env: Mapping[str, str]) -> dict[str, str]:
+    """Write the hooks to `directory`, and return the variables that activate them.
+
+    The hooks apply only in `worktree`, so other repositories that the agent uses are unaffected. `env` is the
+    environment to which the caller adds the result.
+    """
+    directory.mkdir(exist_ok=True)
+    config = directory / "config"
+    config.write_bytes(os.fsencode(f"[core]\n\thooksPath = {quoted(str(directory))}\n"))
+    setting = f"includeIf.gitdir:{_PATTERN_SYNTAX.sub('?', str(worktree.git_dir))}.path={config}"
+    parameter = "'" + setting.replace("'", "'\\''") + "'"
+    checks = {
+        "pre-commit": _CHECK_PATHS.format(python=shlex.quote(sys.executable), module=__name__),
+        "reference-transaction": _REJECT_STASH,
+    }
+    for name in _HOOKS:
+        delegation = _RUN_REPOSITORY_HOOK.format(parameter=shlex.quote(parameter), name=name)
+        (directory / name).write_bytes(os.fsencode(f"#!/bin/sh\n{checks.get(name, '')}{delegation}"))
+        (directory / name).chmod(0o700)
+    return {"GIT_CONFIG_PARAMETERS": f"{env.get('GIT_CONFIG_PARAMETERS', '')} {parameter}".strip()}
 
 
 def refusal(
     store: Tessera, queue: str, task_id: str, files: Iterable[str], *, at_end: bool = False
 ) -> str | None:
-    """Why these files may not be committed for a task, and who has them. None if they may. As with limits,
-    tasks of other queues do not matter. At the end of its work, a task that names no path keeps what it has
-    changed: the other one may have come later.
+    """Return the reasons why a task may not commit these files, or None if it may.
+
+    Only locks in the same queue count. With `at_end`, a task that locks no path keeps all of its changes,
+    because the other task may have taken its lock after they were made.
     """
     held = [
         (task, worker.worker) for worker in store.workers() for task in worker.tasks if task.queue == queue
     ]
-    own = [path for task, _ in held if task.task_id == task_id for path in _paths(task)]
+    own = [path for task, _ in held if task.task_id == task_id for path in _locked_paths(task)]
     if at_end and not own:
         return None
     others = [
-        (path, task, worker) for task, worker in held if task.task_id != task_id for path in _paths(task)
+        (path, f"{task.task_id} ({worker})")
+        for task, worker in held
+        if task.task_id != task_id
+        for path in _locked_paths(task)
     ]
-    refused = []
+    reasons = []
     for file in files:
-        if any(_is_in(file, path) for path in own):
+        if any(_is_below(file, path) for path in own):
             continue
-        owner = next(
-            (f"{task.task_id} ({worker})" for path, task, worker in others if _is_in(file, path)), None
-        )
-        if owner is not None:
-            refused.append(f"{file} belongs to the task {owner}")
+        if owner := next((owner for path, owner in others if _is_below(file, path)), None):
+            reasons.append(f"{file} belongs to the task {owner}")
         elif own:
-            refused.append(f"{file} is not in {', '.join(own)}, which is all that this task may change")
-    more = [f"and {len(refused) - SHOWN_MAX} more"] if len(refused) > SHOWN_MAX else []
-    return "\n".join([*refused[:SHOWN_MAX], *more]) or None
+            reasons.append(f"{file} is not in {', '.join(own)}, which is all that this task may change")
+    more = [f"and {len(reasons) - FILES_SHOWN_MAX} more"] if len(reasons) > FILES_SHOWN_MAX else []
+    return "\n".join([*reasons[:FILES_SHOWN_MAX], *more]) or None
 
 
-def environment(
-    repository: Repository, worktree: str, folder: Path, env: Mapping[str, str]
-) -> dict[str, str]:
-    """What makes git run the check before each commit in the session's worktree. Other repositories keep
-    their own hooks. All files for it lie in `folder`.
-    """
-    folder.mkdir()
-    own = Path(repository.git("rev-parse", "--path-format=absolute", "--git-path", "hooks", cwd=worktree))
-    for hook in own.iterdir() if own.is_dir() else ():
-        if hook.suffix != ".sample" and os.access(hook, os.X_OK):
-            _write(folder / hook.name, f'exec {shlex.quote(str(hook))} "$@"')
-    first = f"{_HAS_MERGE} || {_STAGED} | {shlex.quote(sys.executable)} -P -m {__name__} || exit 1"
-    _run_first(folder / "pre-commit", first)
-    _run_first(folder / "reference-transaction", _NO_STASH)
-    settings = folder / "settings"
-    repository.git("config", "--file", str(settings), "core.hooksPath", str(folder))
-    place = _SPECIAL.sub("?", repository.git("rev-parse", "--absolute-git-dir", cwd=worktree))
-    setting = f"includeIf.gitdir:{place}.path={settings}".replace("'", "'\\''")
-    return {"GIT_CONFIG_PARAMETERS": f"{env.get('GIT_CONFIG_PARAMETERS', '')} '{setting}'".strip()}
+def alone_of(store: Tessera, task_id: str) -> list[str]:
+    """Return the exclusive locks (`alone`) of a leased task."""
+    held = (task for worker in store.workers() for task in worker.tasks if task.task_id == task_id)
+    return next((task.alone for task in held), [])
 
 
 def main() -> int:
-    """Check the files that standard input names, each ended by a null character."""
+    """Check the NUL-terminated file names on stdin, and return the hook's exit code."""
     files = [os.fsdecode(name) for name in sys.stdin.buffer.read().split(b"\0") if name]
     key_file = os.environ.get("TESSERA_KEY_FILE")
     key = Path(key_file).read_text().strip() if key_file else None
     try:
         with open_store(key=key) as store:
-            why = refusal(store, *_own_task(store, os.environ), files)
-    except TesseraError as error:  # the work is worth more than the check
-        sys.stderr.write(f"Tessera cannot tell whose these files are: {error}\n")
+            reasons = refusal(store, *_current_task(store, os.environ), files)
+    except TesseraError as error:  # an unreachable store must not keep the agent from saving its work
+        sys.stderr.write(f"Tessera could not check path locks, and allows this commit: {error}\n")
         return 0
-    if why is not None:
-        sys.stderr.write(f"Tessera refuses this commit. Take these files out of it:\n{why}\n")
-    return int(why is not None)
+    if reasons is not None:
+        sys.stderr.write(f"Tessera refuses this commit. Remove these files from it:\n{reasons}\n")
+    return int(reasons is not None)
 
 
-def _own_task(store: Tessera, env: Mapping[str, str]) -> tuple[str, str]:
-    """The queue and the task of this session. A live session has one task after the other, or none."""
+def _current_task(store: Tessera, env: Mapping[str, str]) -> tuple[str, str]:
+    """Return the queue and id of the agent's task. Both are empty in a live session that has no task."""
     if "TESSERA_TASK_ID" in env:
         return env["TESSERA_QUEUE"], env["TESSERA_TASK_ID"]
-    held = (task for one in store.workers() if one.worker == env["TESSERA_WORKER"] for task in one.tasks)
+    name = env["TESSERA_WORKER"]
+    held = (task for worker in store.workers() if worker.worker == name for task in worker.tasks)
     return next(((task.queue, task.task_id) for task in held), ("", ""))
 
 
-def alone_of(store: Tessera, task_id: str) -> list[str]:
-    """What a task that is leased has alone."""
-    held = (task for worker in store.workers() for task in worker.tasks if task.task_id == task_id)
-    return next((task.alone for task in held), [])
-
-
-def _paths(task: models.HeldTask) -> list[str]:
+def _locked_paths(task: models.HeldTask) -> list[str]:
     return [name.removeprefix(PATH).strip("/") for name in task.alone if name.startswith(PATH)]
 
 
-def _is_in(file: str, path: str) -> bool:
+def _is_below(file: str, path: str) -> bool:
     return path in ("", ".", file) or file.startswith(f"{path}/")
-
-
-def _run_first(hook: Path, script: str) -> None:
-    _write(hook, "\n".join([script, *(hook.read_text().splitlines()[1:] if hook.exists() else ())]))
-
-
-def _write(hook: Path, script: str) -> None:
-    hook.write_text(f"#!/bin/sh\n{script}\n")
-    hook.chmod(0o700)
 
 
 if __name__ == "__main__":
