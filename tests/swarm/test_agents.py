@@ -223,7 +223,7 @@ def test_what_is_refused(project: Project, tmp_path: Path) -> None:
     project.task("plain", "say Done.")
     work = ("work", "fixes", "--worker", "w", "--drain")
     assert "begins with no kind of action" in project.run(*work, "--agent", AGENT, "--allow", "git", code=1)
-    assert "is no agent program that is installed here" in project.run(*work, "--agent", "nonesuch", code=1)
+    assert "is not installed, or not in the PATH" in project.run(*work, "--agent", "nonesuch", code=1)
     assert "ended before it had answered: exit code 3" in project.run(
         *work, "--agent", "sh -c 'exit 3'", code=1
     )

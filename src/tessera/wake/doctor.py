@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
+from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
 from tessera.wake import delay_reasons, gita_registry, states
 from tessera.wake.client import Client
@@ -17,7 +18,6 @@ from tessera.wake.errors import UnknownOp, WakeError
 from tessera.wake.limits import SECOND_MS
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.live_sessions import homes_of
-from tessera.wake.sessions.programs import TESTED_VERSIONS
 
 DEAD_PANE_FIXED: Final = (3, 4)
 TAKEN_SECONDS_MAX: Final = 30  # An idle session should start on a wake within this time.
@@ -85,7 +85,8 @@ def _session(client: Client, session: dict[str, Any], now_ms: int) -> Finding:
 
     If an idle session ignored a wake, the agent program's protocol may have changed.
     """
-    program, version, tested = session["program"], session["version"], TESTED_VERSIONS.get(session["program"])
+    program, version = session["program"], session["version"]
+    tested = PROGRAMS[program].tested_version if program in PROGRAMS else None
     is_tested = version in ("", tested)
     label = f"{program} {version}{'' if is_tested else f' (tested with {tested})'} in {session['folder']}"
     if session["trouble"] is not None:

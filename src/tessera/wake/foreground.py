@@ -16,6 +16,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from tessera.agent_programs import PROGRAMS
 from tessera.wake.process_table import Process, all_processes, command_line, holds_terminal
 
 SHELL: Final = "shell_in_front"
@@ -45,9 +46,7 @@ _TERMINALS: Final = frozenset({  # These hide the programs that run inside them.
     "mosh-client", "nerdctl", "nsenter", "oc", "picocom", "podman", "rlogin", "screen", "ssh", "telnet",
     "tmux", "zellij",
 })  # fmt: skip
-_AGENTS: Final = frozenset({
-    "aider", "amp", "claude", "codex", "copilot", "gemini", "goose", "opencode", "qwen",
-})  # fmt: skip
+_AGENTS: Final = frozenset({*PROGRAMS, "aider", "amp", "copilot", "goose"})
 _VERSION: Final = re.compile(r"[\d.]+$")  # As in `python3.13`.
 _FOR_SHELLS: Final = re.compile(r"-\w*c|--?[Cc]ommand|-File")  # Options that pass a script.
 _FOR_INTERPRETERS: Final = re.compile(r"-\w*[cemp]|--(?:eval|execute|print)")

@@ -10,12 +10,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.agent_programs import PROGRAMS
 from tessera.wake.client import Client
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.limits import PAGE_MAX
 from tessera.wake.message_text import mentioned
 from tessera.wake.run_terminal import ENDPOINT_VARIABLE
-from tessera.wake.sessions.config_directories import home_of
 from tessera.wake.sessions.transcripts import delivered_ids
 
 EVENTS: Final = {
@@ -63,7 +63,7 @@ def _report_by_session(
     session_id = payload.get("session_id")
     if not isinstance(session_id, str):
         return None
-    home = str(home_of(harness, environ))
+    home = str(PROGRAMS[harness].config_directory(environ))
     try:
         return client.call("activity", program=harness, session_id=session_id, home=home, **activity)
     except (NotFound, InvalidRequest):  # An older service requires an endpoint id.

@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.agent_programs import PROGRAMS
 from tessera.core.agent_files import program
 from tessera.wake.errors import InvalidRequest
 from tessera.wake.hooks import EVENTS
-from tessera.wake.sessions.config_directories import home_of
 
 HOOK_SECONDS: Final = 5
 CODEX_END_SECONDS: Final = 3  # Codex warns at every start if the SessionEnd timeout is longer.
@@ -20,7 +20,7 @@ _MARKER: Final = "wake hook "
 
 def settings_path(harness: str, environ: Mapping[str, str]) -> Path:
     """Return the path of the agent's user-level hook settings."""
-    return home_of(harness, environ) / ("settings.json" if harness == "claude" else "hooks.json")
+    return PROGRAMS[harness].config_directory(environ) / PROGRAMS[harness].hooks_file
 
 
 def command(harness: str) -> str:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tessera.swarm.runners.programs import ADAPTERS, installed
+from tessera.agent_programs import PROGRAMS
+from tessera.swarm.runners.programs import install_adapter
 
-for adapter in ADAPTERS.values():
-    installed(adapter, print)
+for program in PROGRAMS.values():
+    if program.adapter is not None:
+        install_adapter(program.adapter, print)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
+from tessera.agent_programs.claude import CLAUDE
 from tessera.wake.client import Client
 from tessera.wake.sessions import claude
-from tessera.wake.sessions.programs import TESTED_VERSIONS
 from tessera.wake.sessions.session import Session
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
@@ -37,7 +37,7 @@ def test_a_session_reports_its_status(terminal: Terminals, home: Home, model: Mo
     screen = terminal()
     screen.start("claude")
     (session,) = until(lambda: sessions(home), "the session")
-    assert (session.folder, session.version) == (str(home.project), TESTED_VERSIONS["claude"])
+    assert (session.folder, session.version) == (str(home.project), CLAUDE.tested_version)
     assert session.trouble == ""
     until(lambda: status(home) == "idle", "the prompt")
     end = threading.Event()
@@ -90,8 +90,7 @@ def test_a_wake_follows_a_resumed_conversation(terminal: Terminals, home: Home, 
     (after,) = sessions(home)
     assert (after.session_id, after.pid != before.pid) == (before.session_id, True)
     assert model.times_seen(wake) == 1
-    assert (
-        f"ok  sessions: claude {TESTED_VERSIONS['claude']} in {home.project} can receive wakes"
-        in home.run("tessera", "wake", "doctor")
+    assert f"ok  sessions: claude {CLAUDE.tested_version} in {home.project} can receive wakes" in home.run(
+        "tessera", "wake", "doctor"
     )
     screen.leave()

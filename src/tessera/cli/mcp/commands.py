@@ -75,7 +75,7 @@ def install(
     if flags["skill"]:
         change_skill(client, name, path, remove=flags["remove"], yes=flags["yes"], emit=emit)
         return
-    path = path or config_files.default_path(client, Path.home(), os.environ)
+    path = path or config_files.default_path(client, os.environ)
     entry = None if flags["remove"] else config_files.entry(client, url, key_file)
     change(path, config_files.text_with(client, path, name, entry), yes=flags["yes"], emit=emit)
     problem = None if entry is None else find_problem(url, key_file and options.read_key(key_file))

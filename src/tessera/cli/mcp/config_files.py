@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.agent_programs.codex import CODEX
 from tessera.core.agent_files import json_object, program, text_of, with_json
 from tessera.core.errors import InvalidRequest
 
@@ -27,14 +28,14 @@ _WAS_EMPTY: Final = re.compile(r'\n\s*"mcpServers"\s*:\s*\{"')
 Entry = dict[str, Any]
 
 
-def default_path(client: str, home: Path, environ: Mapping[str, str]) -> Path:
+def default_path(client: str, environ: Mapping[str, str]) -> Path:
     """Return the path of an MCP client's configuration file.
 
     Claude Code uses a file in the project. Codex uses a file that belongs to the user.
     """
     if client == "claude":
         return Path(".mcp.json").absolute()
-    return Path(environ.get("CODEX_HOME") or home / ".codex") / "config.toml"
+    return CODEX.config_directory(environ) / "config.toml"
 
 
 def entry(client: str, url: str, key_file: str | None) -> Entry:

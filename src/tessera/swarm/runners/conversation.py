@@ -203,7 +203,7 @@ class Conversation:
         except (ConnectionError, EOFError) as error:
             raise Ended(await self._last_words()) from error
         answer = "".join(self._said).strip()
-        if answer and self._message is None and self._program.names_messages and self._unanswered is None:
+        if answer and self._message is None and self._program.labels_messages and self._unanswered is None:
             raise Ended(answer)  # the program's own words about what went wrong
         if end.usage is not None and end.usage.total_tokens >= self.run.usage.get("total_tokens", 0):
             self.run.usage = end.usage.model_dump(exclude_none=True, exclude={"field_meta"})

@@ -14,27 +14,23 @@ import json
 import os
 import socket
 import stat
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from tessera.agent_programs.claude import CLAUDE
 from tessera.wake import states
 from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
 from tessera.wake.processes import started
-from tessera.wake.sessions import config_directories
 from tessera.wake.sessions.session import Session, Status
 from tessera.wake.sessions.transcripts import delivered_ids
 from tessera.wake.socket import check_peer
 from tessera.wake.states import Result
 
-PROGRAM: Final = "claude"
+PROGRAM: Final = CLAUDE.name
+home_of: Final = CLAUDE.config_directory
 _STATUS: Final[dict[str, Status]] = {"idle": "idle", "busy": "busy", "waiting": "blocked"}
-
-
-def home_of(environ: Mapping[str, str]) -> Path:
-    """Return `CLAUDE_CONFIG_DIR`, which defaults to `~/.claude`."""
-    return config_directories.home_of(PROGRAM, environ)
 
 
 def find(homes: Iterable[Path]) -> list[Session]:

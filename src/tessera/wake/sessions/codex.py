@@ -11,32 +11,29 @@ import asyncio
 import json
 import os
 import subprocess
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import psutil
 
+from tessera.agent_programs.codex import CODEX
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned
 from tessera.wake.processes import started
-from tessera.wake.sessions import codex_server, config_directories, running_programs
+from tessera.wake.sessions import codex_server, running_programs
 from tessera.wake.sessions.codex_server import NoServer, ServerError, Thread, connected
 from tessera.wake.sessions.session import Session
 from tessera.wake.sessions.transcripts import delivered_ids
 from tessera.wake.states import Result
 
-PROGRAM: Final = "codex"
+PROGRAM: Final = CODEX.name
+home_of: Final = CODEX.config_directory
 HELD_SECONDS: Final = 1.0  # A message queued this long in an idle conversation is considered held.
 _LOCKS: Final = "thread-writer-locks"  # One ID.lock per open conversation, held by its runner.
 _NO_TERMINAL: Final = frozenset({"exec", "e", "app-server", "exec-server", "mcp-server"})
-
-
-def home_of(environ: Mapping[str, str]) -> Path:
-    """Return `CODEX_HOME`, which defaults to `~/.codex`."""
-    return config_directories.home_of(PROGRAM, environ)
 
 
 def find(homes: Iterable[Path]) -> list[Session]:

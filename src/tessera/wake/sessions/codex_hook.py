@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import psutil
 
+from tessera.agent_programs.codex import CODEX
 from tessera.wake import gita_registry
 from tessera.wake.client import Client
 from tessera.wake.foreground import SHELLS
@@ -21,7 +22,6 @@ from tessera.wake.limits import SESSION_ACK_SECONDS
 from tessera.wake.processes import started
 from tessera.wake.run_terminal import ENDPOINT_VARIABLE
 from tessera.wake.sessions import running_programs
-from tessera.wake.sessions.config_directories import home_of
 
 PATH_CHARS_MAX: Final = 2_000  # Keeps the registration within its size limit.
 _ONE_RUN: Final = frozenset({"exec", "e"})  # Codex drops messages queued for these subcommands.
@@ -65,7 +65,7 @@ def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]
     program = running_programs.executable(agent)
     if Path(program).name != "codex":  # Started through a wrapper script.
         program = shutil.which("codex", path=path) or "codex"
-    environment = {"CODEX_HOME": str(home_of("codex", environ))} | (
+    environment = {CODEX.config_variable: str(CODEX.config_directory(environ))} | (
         {"PATH": path} if path and len(path) <= PATH_CHARS_MAX else {}
     )
     response = client.call(

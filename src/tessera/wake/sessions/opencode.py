@@ -23,6 +23,7 @@ from urllib.parse import urlencode, urlsplit
 import msgspec
 import psutil
 
+from tessera.agent_programs.opencode import OPENCODE
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX, SOCKET_SECONDS_MAX
 from tessera.wake.message_text import mentioned
@@ -31,7 +32,8 @@ from tessera.wake.sessions import running_programs
 from tessera.wake.sessions.session import Session, Status
 from tessera.wake.states import Result
 
-PROGRAM: Final = "opencode"
+PROGRAM: Final = OPENCODE.name
+home_of: Final = OPENCODE.config_directory
 SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # Defined by opencode for servers and clients.
 LAST_USED: Final = 5  # Recent conversations to search for a wake.
 MESSAGES: Final = 50  # Recent messages to search in each conversation.
@@ -96,12 +98,6 @@ class _Where(msgspec.Struct, frozen=True):
 
 class _Health(msgspec.Struct, frozen=True):
     version: str
-
-
-def home_of(environ: Mapping[str, str]) -> Path:
-    """Return the directory of the user's `opencode.json`."""
-    configuration = environ.get("XDG_CONFIG_HOME") or Path(environ.get("HOME") or Path.home()) / ".config"
-    return Path(configuration) / "opencode"
 
 
 def find(homes: Iterable[Path]) -> list[Session]:

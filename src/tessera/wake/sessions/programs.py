@@ -1,4 +1,4 @@
-"""The supported agent programs, keyed by name."""
+"""The module that finds each agent program's sessions and delivers wakes to them."""
 
 from __future__ import annotations
 
@@ -13,5 +13,3 @@ PROGRAMS: Final[Mapping[str, Program]] = {
     codex.PROGRAM: codex,
     opencode.PROGRAM: opencode,
 }
-# The version of each program that delivery was tested with, as shown by `wake doctor`.
-TESTED_VERSIONS: Final[Mapping[str, str]] = {"claude": "2.1.357", "codex": "0.177.3", "opencode": "1.19.5"}

@@ -1,0 +1,22 @@
+"""The agent programs that Tessera knows by name, with one record for each.
+
+Hooks import this package on every agent event, so it must stay quick to import.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from tessera.agent_programs.claude import CLAUDE
+from tessera.agent_programs.codex import CODEX
+from tessera.agent_programs.gemini import GEMINI
+from tessera.agent_programs.opencode import OPENCODE
+from tessera.agent_programs.qwen import QWEN
+from tessera.agent_programs.record import AgentProgram
+
+PROGRAMS: Final[Mapping[str, AgentProgram]] = {
+    program.name: program for program in (CLAUDE, CODEX, OPENCODE, GEMINI, QWEN)
+}
+# The programs that Tessera's own tests run. Only these can be live sessions and receive wakes directly.
+TESTED: Final = tuple(name for name, program in PROGRAMS.items() if program.tested_version)

@@ -1,0 +1,9 @@
+"""Gemini CLI."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tessera.agent_programs.record import AgentProgram
+
+GEMINI: Final = AgentProgram(name="gemini", acp_arguments=("--experimental-acp",))

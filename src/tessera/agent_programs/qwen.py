@@ -1,0 +1,9 @@
+"""Qwen Code."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tessera.agent_programs.record import AgentProgram
+
+QWEN: Final = AgentProgram(name="qwen", acp_arguments=("--acp",))
