@@ -6,6 +6,7 @@ import gc
 import os
 import signal
 import socket
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,6 +24,13 @@ os.environ["TESSERA_WAKE_FIND"] = "none"  # keep wake services from discovering 
 # Disable Hypothesis's time limits, so that a busy machine cannot fail a test.
 settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("patient")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Point XDG_STATE_HOME at a temporary directory, so that no test writes to the user's own state."""
+    directory = tempfile.TemporaryDirectory(prefix="state-", ignore_cleanup_errors=True)
+    config.add_cleanup(directory.cleanup)
+    os.environ["XDG_STATE_HOME"] = directory.name
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

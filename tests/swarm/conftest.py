@@ -1,4 +1,4 @@
-"""What tests of agents on a repository share."""
+"""Fixtures for tests that run agents on a git repository."""
 
 from __future__ import annotations
 
@@ -7,12 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.swarm.project import Project
+from tests.swarm.project import IDENTITY, Project
 
 
 @pytest.fixture
-def project(tmp_path: Path) -> Iterator[Project]:
-    """A new repository with a queue."""
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project]:
+    """A new repository with a queue. The test fails if Tessera changes the user's work in it."""
     project = Project(tmp_path)
+    for name in ("XDG_STATE_HOME", "SCRIPTED_SESSIONS", *IDENTITY):  # for code that runs in this process
+        monkeypatch.setenv(name, project.env[name])
     yield project
     project.store.close()
+    project.user.verify()

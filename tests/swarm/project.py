@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -15,68 +16,134 @@ import psutil
 
 import tessera
 from tessera.swarm.runners.programs import TESSERA
+from tests.swarm import user_state
 
 AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("scripted_agent.py"))])
 IDENTITY = {
-    "GIT_AUTHOR_NAME": "Ann", "GIT_AUTHOR_EMAIL": "ann@example.org",
-    "GIT_COMMITTER_NAME": "Ann", "GIT_COMMITTER_EMAIL": "ann@example.org",
-    "GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_SYSTEM": "/dev/null",
-}  # fmt: skip
+    "GIT_AUTHOR_NAME": "Ann",
+    "GIT_AUTHOR_EMAIL": "ann@example.org",
+    "GIT_COMMITTER_NAME": "Ann",
+    "GIT_COMMITTER_EMAIL": "ann@example.org",
+    "GIT_CONFIG_GLOBAL": "/dev/null",
+    "GIT_CONFIG_SYSTEM": "/dev/null",
+}
+_READ_ONLY = frozenset(
+    {
+        "cat-file",
+        "diff",
+        "for-each-ref",
+        "log",
+        "ls-files",
+        "ls-tree",
+        "rev-list",
+        "rev-parse",
+        "show",
+        "status",
+    }
+)
 
 
 class Project:
-    """A repository on its branch `main`, with a queue `fixes`."""
+    """A repository on the branch `main`, with a queue `fixes` and the user's work in progress.
 
-    def __init__(self, folder: Path) -> None:
-        self.path = folder / "project"
-        self.path.mkdir()
-        sessions = folder / "sessions"
+    `files`, `status` and `branches` leave out that work, which `user.verify()` checks instead.
+    """
+
+    def __init__(self, directory: Path, *init_options: str) -> None:
+        """Create the repository in `directory`. `init_options` are passed to `git init`."""
+        self.path = directory / "project"
+        self.path.mkdir(parents=True)
+        sessions = directory / "sessions"
         sessions.mkdir()
-        url = str(folder / "tessera.db")
+        url = str(directory / "tessera.db")
         self.env = {
             **os.environ,
             **IDENTITY,
+            "XDG_STATE_HOME": str(directory / "state"),
             "TESSERA_STORE": url,
             "SCRIPTED_SESSIONS": str(sessions),
             "TESSERA_PORT": "0",
         }
-        self.git("init", "--quiet", "--initial-branch=main")
-        self.commit("README", "A project.")
+        self._git("init", "--quiet", "--initial-branch=main", *init_options)
+        self.write("README", "A project.")
+        self.user = user_state.UserState(self.path, self._git)
         self.store = tessera.open(url)
         self.store.define_queue(
             "fixes", max_attempts=3, backoff_base_seconds=0, heartbeat_seconds=10, miss_limit=6
         )
 
-    def git(self, *words: str) -> str:
-        """What a git command prints."""
-        ran = subprocess.run(
-            ["git", *words], cwd=self.path, env=self.env, capture_output=True, text=True, check=True
-        )
-        return ran.stdout.strip()
+    def git(self, *args: str) -> str:
+        """Run a git command as the user, and return its output. Its changes become the expected state."""
+        if args[0] in _READ_ONLY:
+            return self._git(*args)
+        self.user.verify()
+        try:
+            return self._git(*args)
+        finally:
+            self.user.record()
 
     def holds(self, name: str) -> bool:
-        """Whether git knows this, such as `branch:file`."""
-        ran = subprocess.run(["git", "cat-file", "-e", name], cwd=self.path, capture_output=True, check=False)
-        return ran.returncode == 0
+        """Return True if the repository has an object with this name, such as `branch:file`."""
+        try:
+            self._git("cat-file", "-e", name)
+        except subprocess.CalledProcessError:
+            return False
+        return True
 
-    def commit(self, name: str, text: str) -> None:
-        """Commit a file as the user does."""
-        (self.path / name).write_text(f"{text}\n")
-        self.git("add", name)
-        self.git("commit", "--quiet", "-m", f"Change {name}")
+    def write(self, name: str, text: str, *, executable: bool = False) -> Path:
+        """Write `text` and a newline to a file in the checkout, and return the file's path."""
+        file = self.path / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(f"{text}\n")
+        if executable:
+            file.chmod(0o755)
+        return file
+
+    def commit(self, name: str, text: str, *, executable: bool = False) -> None:
+        """Write a file and commit it as the user. Other staged changes stay staged."""
+        self.write(name, text, executable=executable)
+        self._git("add", "--", name)
+        self.git("commit", "--quiet", "-m", f"Change {name}", "--", name)
+
+    def files(self, revision: str = "main") -> list[str]:
+        """Return the sorted paths of a commit's files."""
+        paths = self._git("ls-tree", "-r", "-z", "--name-only", revision).split("\0")[:-1]
+        return [path for path in paths if path not in user_state.TRACKED]
+
+    def status(self) -> list[str]:
+        """Return the lines of `git status --porcelain`, without leading spaces."""
+        output = self._git("--no-optional-locks", "status", "--porcelain", "--", f":!{user_state.DIRECTORY}")
+        return [line.strip() for line in output.splitlines()]
+
+    def branches(self) -> list[str]:
+        """Return the sorted names of the repository's branches."""
+        names = self._git("for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads").splitlines()
+        return [name for name in names if name not in user_state.BRANCHES]
+
+    def write_config(self, *agents: Mapping[str, object], **settings: object) -> None:
+        """Write `swarm.toml`. Each mapping is an `[[agents]]` block, and each keyword a section or setting.
+
+        The default is one scripted agent. The queue of a block defaults to `fixes`.
+        """
+        blocks = [
+            block if "queues" in block else {"queue": "fixes", **block}
+            for block in agents or [{"program": AGENT}]
+        ]
+        lines = (f"{key} = {_toml(value)}" for key, value in {"agents": blocks, **settings}.items())
+        self.write("swarm.toml", "\n".join(lines))
 
     def task(self, task_id: str, *steps: str, queue: str = "fixes", alone: Sequence[str] = ()) -> None:
-        """A task whose agent does these steps."""
+        """Enqueue a task for which the scripted agent performs these steps."""
         brief = {"script": "\n".join(f"> {step}" for step in steps)}
         self.store.enqueue(
             queue=queue, kind="code", brief=brief, task_id=task_id, title=f"Do {task_id}", alone=list(alone)
         )
 
     @contextmanager
-    def start(self, *words: str) -> Iterator[subprocess.Popen[str]]:
-        """A command that runs beside the test, killed at the end if it is still there."""
+    def start(self, *args: str) -> Iterator[subprocess.Popen[str]]:
+        """Start a `tessera` command, and kill it if it is still running when the block ends."""
         with subprocess.Popen(
-            [*TESSERA, *words],
+            [*TESSERA, *args],
             cwd=self.path,
             env=self.env,
             text=True,
@@ -89,29 +156,56 @@ class Project:
             finally:
                 process.kill()
 
-    def run(self, *words: str, code: int = 0) -> str:
-        """What a command prints, on both of its outputs. It must end with this code."""
-        with self.start(*words) as process:
-            printed = "".join(process.communicate(timeout=120))
-        assert process.returncode == code, printed
-        return printed
-
-    def running(self) -> list[psutil.Process]:
-        """The processes of agents and of what they have started."""
-        folder = str(self.path / ".tessera" / "worktrees")
-        return [one for one in psutil.process_iter() if _folder_of(one).startswith(folder)]
+    def run(self, *args: str, code: int = 0) -> str:
+        """Run a `tessera` command, assert its exit code, and return its stdout followed by its stderr."""
+        with self.start(*args) as process:
+            output = "".join(process.communicate(timeout=120))
+        assert process.returncode == code, output
+        return output
 
     def outputs(self, task_id: str) -> list[Any]:
-        """The outputs of a task's attempts; the error of one that failed."""
-        return [one.output if one.ok else one.error for one in self.store.results(task_id)]
+        """Return the output of each attempt at a task, or the error if the attempt failed."""
+        return [result.output if result.ok else result.error for result in self.store.results(task_id)]
+
+    @property
+    def state(self) -> Path:
+        """The state directory, which holds the private clone and the worktrees. It must exist already."""
+        return self._repositories / (self.path / ".git" / "tessera" / "state").read_text()
+
+    def worktree_path(self, name: str) -> Path:
+        """Return the directory of a worktree such as `task+1`."""
+        return self.state / "worktrees" / name
 
     def worktrees(self) -> list[str]:
-        """The worktrees of attempts that are still there."""
-        return [path.name for path in (self.path / ".tessera" / "worktrees").glob("*")]
+        """Return the sorted names of the remaining worktrees of attempts."""
+        paths = self._repositories.glob("*/worktrees/*")
+        return sorted(path.name for path in paths if path.name != "landing")
+
+    def running(self) -> list[psutil.Process]:
+        """Return the processes that run in worktrees of attempts, including worktrees that were deleted."""
+        return [process for process in psutil.process_iter() if self._is_in_worktree(process)]
+
+    @property
+    def _repositories(self) -> Path:
+        return Path(self.env["XDG_STATE_HOME"]).resolve() / "tessera" / "repositories"
+
+    def _is_in_worktree(self, process: psutil.Process) -> bool:
+        try:
+            parts = Path(process.cwd()).relative_to(self._repositories).parts
+        except (psutil.Error, ValueError):
+            return False
+        return parts[1:2] == ("worktrees",) and parts[2:3] != ("landing",)
+
+    def _git(self, *args: str) -> str:
+        result = subprocess.run(["git", *args], cwd=self.path, env=self.env, capture_output=True, check=False)
+        sys.stderr.write(os.fsdecode(result.stderr) if result.returncode else "")
+        result.check_returncode()
+        return os.fsdecode(result.stdout).strip()
 
 
-def _folder_of(process: psutil.Process) -> str:
-    try:
-        return process.cwd()
-    except psutil.Error:
-        return ""
+def _toml(value: object) -> str:
+    if isinstance(value, Mapping):
+        return "{" + ", ".join(f"{json.dumps(key)} = {_toml(item)}" for key, item in value.items()) + "}"
+    if isinstance(value, list | tuple):
+        return "[" + ", ".join(map(_toml, value)) + "]"
+    return json.dumps(value, ensure_ascii=False)

@@ -104,7 +104,8 @@ def test_demo(tmp_path: Path) -> None:
             cwd=tmp_path,
             check=True,
             stdout=subprocess.DEVNULL,
-            env={"PATH": "/usr/bin:/bin", "PYTHONPATH": os.environ.get("PYTHONPATH", "")},
+            env={"PATH": "/usr/bin:/bin"}
+            | {name: os.environ.get(name, "") for name in ("PYTHONPATH", "XDG_STATE_HOME")},
         )
 
 
