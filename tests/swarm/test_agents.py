@@ -222,7 +222,7 @@ def test_what_is_refused(project: Project, tmp_path: Path) -> None:
     """A mistake in the set-up costs no task an attempt, and the message says what to do."""
     project.task("plain", "say Done.")
     work = ("work", "fixes", "--worker", "w", "--drain")
-    assert "begins with no kind of action" in project.run(*work, "--agent", AGENT, "--allow", "git", code=1)
+    assert "must start with a kind of action" in project.run(*work, "--agent", AGENT, "--allow", "git", code=1)
     assert "is not installed, or not in the PATH" in project.run(*work, "--agent", "nonesuch", code=1)
     assert "ended before it had answered: exit code 3" in project.run(
         *work, "--agent", "sh -c 'exit 3'", code=1

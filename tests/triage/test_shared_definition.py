@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from tessera.library import Tessera
-from tessera.swarm.runners.agent_limits import AgentLimits, Budget
+from tessera.swarm.config import Agents
+from tessera.swarm.runners.agent_limits import AgentLimits
+from tessera.swarm.spec import WorkerSpec
 from tessera.testing import World
 from tessera.triage.causes import cause_of
 from tessera.worker import Failed, Worker
@@ -52,7 +54,8 @@ def test_the_circuit_breaker_counts_the_same_error(errors: list[str], stops: boo
 )
 def test_agents_stop_for_the_same_error(store: Tessera, world: World, errors: list[str], stops: bool) -> None:
     """Repeated errors stop the agents, and their question does not quote the start of the traceback."""
-    limits = AgentLimits(store, {"q": Budget()}, "w", "account", lambda line: None, world.runtime())
+    spec = WorkerSpec("w", ".", ("q",), Agents("claude"))
+    limits = AgentLimits(store, spec, lambda line: None, world.runtime())
     for number, error in enumerate(errors):
         limits.failed(f"t{number}", error)
 

@@ -1,4 +1,4 @@
-"""What an agent asks to be allowed, and the rules for what needs no answer of a person."""
+"""Agents' permission requests, and the rules that allow a request without asking a person."""
 
 from __future__ import annotations
 
@@ -14,23 +14,30 @@ from msgspec import Struct
 ALLOW, REFUSE = "allow", "refuse"
 ANSWER_SCHEMA: Final = {"enum": [ALLOW, REFUSE]}
 ALL: Final = "all"
-# The MCP server of a session. `tessera mcp install` enters another one, which must not take its place.
+# The name of a session's MCP server. It differs from the one that `tessera mcp install` configures.
 TOOL_SERVER: Final = "tessera_task"
 OUR_TOOLS: Final = f"mcp__{TOOL_SERVER}__"
 KINDS: Final = (
-    "read", "edit", "delete", "move", "search", "execute", "think", "fetch", "switch_mode", "other",
-)  # fmt: skip
+    "read",
+    "edit",
+    "delete",
+    "move",
+    "search",
+    "execute",
+    "think",
+    "fetch",
+    "switch_mode",
+    "other",
+)
 _HARMLESS: Final = frozenset(("read", "search", "think"))
 _CHANGES_FILES: Final = frozenset(("edit", "delete", "move"))
-# With one of these a command may hold a second one, which no pattern for the first should let through.
+# Shell syntax that can add a second command, which a pattern for the first must not allow.
 _JOINS_COMMANDS: Final = re.compile(r"[;&|<>`\n]|\$\(")
 _SHELLS: Final = frozenset(("sh", "bash", "zsh", "dash"))
 
 
 class Request(Struct, frozen=True):
-    """One thing that an agent wants to do: its kind by the protocol, a command or a title, and the files that
-    it is about.
-    """
+    """An action that an agent wants to take: its ACP tool kind, its command or title, and its files."""
 
     kind: str
     what: str
@@ -39,12 +46,12 @@ class Request(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The same for the same thing, whenever it is asked for."""
+        """The key under which the decision is stored. It is equal for repeated requests."""
         return f"{self.kind} {self.what}"
 
     @property
     def question(self) -> str:
-        """How a person is asked."""
+        """The question that a person is asked."""
         if self.kind == "spend":
             return f"May the agent spend {self.what}?"
         verb = "run" if self.kind == "execute" else self.kind if self.kind != "other" else "do"
@@ -53,56 +60,58 @@ class Request(Struct, frozen=True):
 
 
 class Rules:
-    """What is allowed without a question: reading, changes to files in the agent's own worktree, Tessera's
-    tools, and what the user has named, such as `execute git *`.
+    """The actions that need no approval.
+
+    These are reading, changing files in the agent's own worktree, calling Tessera's tools, and anything that
+    matches one of the user's rules, such as `execute git *`.
     """
 
     def __init__(self, allowed: Sequence[str] = ()) -> None:
-        """Raises ValueError for a rule that allows nothing."""
-        self._rules = [_parsed(rule) for rule in allowed]
+        """Parse the user's rules. Raise `ValueError` if one is invalid."""
+        self._rules = [_parse_rule(rule) for rule in allowed]
 
     def allow(self, request: Request, worktree: str) -> bool:
-        """Whether nobody has to be asked."""
+        """Return True if the request needs no approval."""
         if request.is_our_tool or request.kind in _HARMLESS:
             return True
         if request.kind in _CHANGES_FILES and request.paths:
-            home = Path(worktree).resolve()
-            if all(Path(home, path).resolve().is_relative_to(home) for path in request.paths):
+            root = Path(worktree).resolve()
+            if all(Path(root, path).resolve().is_relative_to(root) for path in request.paths):
                 return True
         return any(_matches(kind, pattern, request) for kind, pattern in self._rules)
 
 
 def request_of(tool_call: Any) -> Request:
-    """The request behind a tool call of the protocol."""
-    given = tool_call.raw_input if isinstance(tool_call.raw_input, dict) else {}
+    """Convert an ACP tool call to a request."""
+    raw = tool_call.raw_input if isinstance(tool_call.raw_input, dict) else {}
     name = tool_call.name or ""
     return Request(
         kind=tool_call.kind or "other",
-        what=_command(given.get("command")) or tool_call.title or name or "something that it does not name",
-        paths=tuple(place.path for place in tool_call.locations or ()),
+        what=_command(raw.get("command")) or tool_call.title or name or "something that it does not name",
+        paths=tuple(location.path for location in tool_call.locations or ()),
         is_our_tool=name.startswith(OUR_TOOLS),
     )
 
 
-def _command(given: Any) -> str:
-    """A command without the shell that a program puts around it."""
-    words = given
-    if isinstance(given, str):
+def _command(raw: Any) -> str:
+    """Return a command without the shell invocation that the program wrapped it in."""
+    argv = raw
+    if isinstance(raw, str):
         try:
-            words = shlex.split(given)
+            argv = shlex.split(raw)
         except ValueError:
-            return given
-    if not isinstance(words, list) or not all(isinstance(word, str) for word in words):
+            return raw
+    if not isinstance(argv, list) or not all(isinstance(word, str) for word in argv):
         return ""
-    if len(words) == 3 and Path(words[0]).name in _SHELLS and words[1] in ("-c", "-lc"):
-        return str(words[2])
-    return given if isinstance(given, str) else shlex.join(words)
+    if len(argv) == 3 and Path(argv[0]).name in _SHELLS and argv[1] in ("-c", "-lc"):
+        return str(argv[2])
+    return raw if isinstance(raw, str) else shlex.join(argv)
 
 
-def _parsed(rule: str) -> tuple[str, str]:
+def _parse_rule(rule: str) -> tuple[str, str]:
     kind, _, pattern = rule.strip().partition(" ")
     if kind != ALL and kind not in KINDS:
-        raise ValueError(f"{rule!r} begins with no kind of action: all, {', '.join(KINDS)}")
+        raise ValueError(f"the rule {rule!r} must start with a kind of action: all, {', '.join(KINDS)}")
     return kind, pattern.strip() or "*"
 
 

@@ -1,4 +1,4 @@
-"""What a task has used, noted while its agent works, and what it may use before a person is asked.
+"""Record a task's cost while its agent works, and enforce the task's budget.
 
 Why: docs/decisions/swarm.md#costs-are-recorded-incrementally
 """
@@ -24,75 +24,75 @@ USD, TOKENS = "USD", "tokens"
 
 
 class Used(Struct, frozen=True):
-    """Dollars and tokens."""
+    """An amount of usage, in dollars and tokens."""
 
     usd: float = 0
     tokens: int = 0
 
     def plus(self, run: AgentRun) -> Used:
-        """These, and those of a run."""
+        """Return this usage with a run's usage added."""
         return Used(self.usd + (run.cost_usd or 0), self.tokens + tokens_in(json_text(run.usage)))
 
 
 class TaskBudget(Struct, frozen=True):
-    """What a task may use. Each time that a person allows more, it may use as much again."""
+    """A task's spending limits. Each approval by a person grants the same amount once more."""
 
     usd: float | None = None
     tokens: int | None = None
 
     def question(self, decided: Mapping[str, str], used: Used) -> Request | None:
-        """What a person has to allow before the task goes on; None while it is within its bounds."""
-        for bound, spent, unit in ((self.usd, used.usd, USD), (self.tokens, used.tokens, TOKENS)):
-            if bound is not None and spent >= (allowed := _allowed(bound, unit, decided)):
+        """Return the request that a person must approve first, or None if the task is within budget."""
+        for limit, spent, unit in ((self.usd, used.usd, USD), (self.tokens, used.tokens, TOKENS)):
+            if limit is not None and spent >= (allowed := _allowed(limit, unit, decided)):
                 return _request(allowed, unit)
         return None
 
     def usd_left(self, decided: Mapping[str, str], used: Used) -> float | None:
-        """The dollars until the next question; None if there is no bound."""
+        """Return the dollars that remain before the next approval, or None if there is no limit."""
         return None if self.usd is None else _allowed(self.usd, USD, decided) - used.usd
 
 
 class ModelJob:
-    """The model job of one lease. The work counts even if the store does not take a note."""
+    """The model job (LLM call) that holds one lease's usage. Store errors are ignored, so work continues."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._job_id: str | None = None
-        self._noted: object = None
+        self._recorded: object = None
         self._lock = threading.Lock()
 
     def note(self, run: AgentRun, status: str = "in_progress") -> None:
-        """Note what a run has used so far. After the first time, this also works when the lease has ended."""
-        store, news = self._context.store, (status, dict(run.usage), run.cost_usd)
+        """Record a run's usage so far. Calls after the first also work once the lease has ended."""
+        store, state = self._context.store, (status, dict(run.usage), run.cost_usd)
         with self._lock, suppress(TesseraError):
-            if news != self._noted:
+            if state != self._recorded:
                 self._job_id = self._job_id or register(store, self._context.lease, run)
                 store.update_job(self._job_id, status=status, usage=run.usage, cost_usd=run.cost_usd)
-                self._noted = news
+                self._recorded = state
 
 
 def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
-    """What all attempts at a task have used, or those of one session."""
+    """Return the usage of all attempts at a task, or only of one session."""
     jobs = [job for job in store.jobs(task_id, limit=PAGE_MAX).jobs if job.job_id.startswith(session)]
     return Used(sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(json_text(job.usage)) for job in jobs))
 
 
-def amount(number: float, unit: str) -> str:
-    """Tokens, or dollars with their cents. Parts of a cent are shown where there are any."""
+def format_amount(number: float, unit: str) -> str:
+    """Format tokens, or dollars with any fractions of a cent. Stored keys contain the result."""
     if unit == TOKENS:
         return f"{number:.0f}"
     exact = f"{number:.6f}"
     return exact[:-4] + exact[-4:].rstrip("0")
 
 
-def _allowed(bound: float, unit: str, decided: Mapping[str, str]) -> float:
-    times = sum(
-        said == ALLOW and key.startswith("spend ") and f" {unit} " in key for key, said in decided.items()
+def _allowed(limit: float, unit: str, decided: Mapping[str, str]) -> float:
+    approvals = sum(
+        answer == ALLOW and key.startswith("spend ") and f" {unit} " in key for key, answer in decided.items()
     )
-    while decided.get(_request((times + 1) * bound, unit).key) == ALLOW:  # the bound was changed since
-        times += 1
-    return (times + 1) * bound
+    while decided.get(_request((approvals + 1) * limit, unit).key) == ALLOW:  # the limit has changed since
+        approvals += 1
+    return (approvals + 1) * limit
 
 
 def _request(allowed: float, unit: str) -> Request:
-    return Request("spend", f"more than {amount(allowed, unit)} {unit} on this task")
+    return Request("spend", f"more than {format_amount(allowed, unit)} {unit} on this task")

@@ -1,4 +1,4 @@
-"""Whether an agent has stopped because its account may ask the model nothing more for now, and until when."""
+"""Recognize an agent program's message about a usage limit or rate limit, and parse when the limit resets."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 from zoneinfo import ZoneInfo
 
-UNKNOWN_SECONDS: Final = 600.0  # when the program does not say when it may go on
+UNKNOWN_SECONDS: Final = 600.0  # the pause if the message has no reset time
 LONGEST: Final = timedelta(days=8)  # a weekly limit, and a day for time zones
-MESSAGE_CHARS_MAX: Final = 600  # longer texts are an agent's own words about limits
+MESSAGE_CHARS_MAX: Final = 600  # a longer text is the agent discussing limits, not an error
 _LIMITED: Final = re.compile(
     r"(you(['\u2019]ve| have) (hit|reached) your .{0,40}limit|usage limit (reached|exceeded)"
     r"|rate.?limit(_error|ed| reached| exceeded)|too many requests|out of (extra usage|credits)"
     r"|(error|status|code|http)\W{1,4}429\b)",
     re.IGNORECASE,
 )
-_LAST_WORDS: Final = re.compile(
+_PROGRAM_ERROR: Final = re.compile(
     r"(you(['\u2019]ve| have) (hit|reached) your .{0,40}limit|(claude )?(ai )?usage limit reached"
     r"|api error: .{0,20}(429|rate.?limit)|exceeded retry limit, last status: 429)",
     re.IGNORECASE,
@@ -33,68 +33,69 @@ _AT: Final = re.compile(
     r"(?:\s\((?P<zone>[A-Za-z_+\-/0-9]+)\))?",
     re.IGNORECASE,
 )
-_EPOCH_BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 
 
 def is_limit(answer: str) -> bool:
-    """Whether last words are the program's own about a limit, and not the agent's about its work."""
-    return len(answer) <= MESSAGE_CHARS_MAX and _LAST_WORDS.match(answer) is not None
+    """Return True if a final message is the program's limit error rather than the agent's own text."""
+    return len(answer) <= MESSAGE_CHARS_MAX and _PROGRAM_ERROR.match(answer) is not None
 
 
-def quotes_limit(printed: str) -> bool:
-    """Whether an agent program's own words about a limit are among all that a command has printed."""
-    return _LAST_WORDS.search(printed) is not None
+def quotes_limit(output: str) -> bool:
+    """Return True if a command's output contains an agent program's limit error."""
+    return _PROGRAM_ERROR.search(output) is not None
 
 
-def limited_until(said: str, now_us: int, here: tzinfo | None = None) -> int | None:
-    """The instant from which the account may go on, by what the program said in the end. None if the message
-    is about no limit. Times without a zone are in that of this machine, or `here`.
+def limited_until(message: str, now_us: int, local_zone: tzinfo | None = None) -> int | None:
+    """Return when the limit in an error message resets, or None if the message is not about a limit.
+
+    Times without a zone are in `local_zone`, which defaults to the system's time zone.
     """
-    if len(said) > MESSAGE_CHARS_MAX or not _LIMITED.search(said):
+    if len(message) > MESSAGE_CHARS_MAX or not _LIMITED.search(message):
         return None
-    now = (_EPOCH_BEGIN + timedelta(microseconds=now_us)).astimezone(here)
-    named = _epoch(said) or _after(said, now) or _at(said, now)
-    if named is None or not now < named <= now + LONGEST:
-        named = now + timedelta(seconds=UNKNOWN_SECONDS)
-    return (named - _EPOCH_BEGIN) // timedelta(microseconds=1)
+    now = (_UNIX_EPOCH + timedelta(microseconds=now_us)).astimezone(local_zone)
+    reset = _epoch(message) or _after(message, now) or _at(message, now)
+    if reset is None or not now < reset <= now + LONGEST:
+        reset = now + timedelta(seconds=UNKNOWN_SECONDS)
+    return (reset - _UNIX_EPOCH) // timedelta(microseconds=1)
 
 
-def _epoch(said: str) -> datetime | None:
-    found = _EPOCH.search(said)
+def _epoch(message: str) -> datetime | None:
+    found = _EPOCH.search(message)
     return datetime.fromtimestamp(int(found[1]), UTC) if found else None
 
 
-def _after(said: str, now: datetime) -> datetime | None:
-    found = _AFTER.search(said)
+def _after(message: str, now: datetime) -> datetime | None:
+    found = _AFTER.search(message)
     parts = _PART.findall(found[1]) if found else []
     seconds = sum(int(number) * _SECONDS[unit.lower()] for number, unit in parts)
     return now + timedelta(seconds=seconds) if seconds else None
 
 
-def _at(said: str, now: datetime) -> datetime | None:
-    found = _AT.search(said)
+def _at(message: str, now: datetime) -> datetime | None:
+    found = _AT.search(message)
     if found is None or not (found["half"] or found["minute"]):
         return None
-    here = now.astimezone(_zone(found["zone"]) or now.tzinfo)
+    local = now.astimezone(_zone(found["zone"]) or now.tzinfo)
     hour = int(found["hour"])
     if found["half"]:
         hour = hour % 12 + (12 if found["half"].lower() == "pm" else 0)
     try:
-        named = here.replace(hour=hour, minute=int(found["minute"] or 0), second=0, microsecond=0)
+        reset = local.replace(hour=hour, minute=int(found["minute"] or 0), second=0, microsecond=0)
         if found["month"]:
             month = _MONTHS.index(found["month"].lower()) + 1
-            named = named.replace(
-                year=int(found["year"] or here.year), month=month, day=int(found["day"]), fold=0
+            reset = reset.replace(
+                year=int(found["year"] or local.year), month=month, day=int(found["day"]), fold=0
             )
-            return named if found["year"] or named > here else named.replace(year=here.year + 1)
+            return reset if found["year"] or reset > local else reset.replace(year=local.year + 1)
     except ValueError:
         return None
-    return named if named > here else named + timedelta(days=1)
+    return reset if reset > local else reset + timedelta(days=1)
 
 
 def _zone(name: str | None) -> tzinfo | None:
     try:
         return ZoneInfo(name) if name else None
-    except (ValueError, OSError):  # this machine does not know it
+    except (ValueError, OSError):  # the time zone database lacks it
         return None

@@ -1,0 +1,64 @@
+"""Pauses of accounts that have reached a usage limit with their model provider."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
+from tessera.core.limits import SECOND_US, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import instant_us
+from tessera.library import Tessera
+from tessera.swarm.runners.agent_limits.approvals import QUEUE
+
+_PREFIX: Final = "account:"
+
+
+class Accounts:
+    """Reads and sets the pauses of accounts, which all workers of a store share."""
+
+    def __init__(self, store: Tessera, runtime: Runtime) -> None:
+        self._store = store
+        self._runtime = runtime
+        self._own_pauses: dict[str, int] = {}  # used if the API key cannot access the shared pauses
+
+    def paused(self) -> dict[str, float]:
+        """Return the remaining seconds of each account that is paused now."""
+        try:
+            pauses = account_pauses(self._store)
+        except (Forbidden, NotFound):
+            pauses = dict(self._own_pauses)
+        now_us = self._runtime.now_us()
+        return {
+            account: (end_us - now_us) / SECOND_US for account, end_us in pauses.items() if end_us > now_us
+        }
+
+    def pause(self, account: str, seconds: float, reason: str) -> bool:
+        """Pause an account, unless it is paused for longer already. Return True if it was not paused."""
+        remaining = self.paused().get(account, 0)
+        if remaining >= seconds:
+            return False
+        self._own_pauses[account] = self._runtime.now_us() + int(seconds * SECOND_US)
+        pause = partial(self._store.pause_starts, QUEUE, resource=_PREFIX + account, reason=reason)
+        with suppress(TesseraError):  # only this worker pauses
+            try:
+                pause(seconds)
+            except ScopeDenied:  # a worker's key may only pause briefly; the limit is then detected again
+                pause(WORKER_PAUSE_SECONDS_MAX)
+        return not remaining
+
+
+def account_pauses(store: Tessera) -> dict[str, int]:
+    """Return the end of each account's latest pause, in microseconds since the epoch."""
+    page = store.limits(QUEUE)
+    used = list(page.used)
+    while page.next is not None:
+        page = store.limits(QUEUE, after=page.next)
+        used += page.used
+    return {
+        limit.resource.removeprefix(_PREFIX): instant_us(limit.paused_until)
+        for limit in used
+        if limit.resource and limit.paused_until
+    }

@@ -1,0 +1,83 @@
+"""Questions that ask a person to let agents continue. Each one is a parked task in a dedicated queue."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
+from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import instant_us
+from tessera.library import Tessera
+from tessera.queue.models import Question
+from tessera.swarm.runners.permissions import ALLOW, ANSWER_SCHEMA
+
+QUEUE: Final = "agent-limits"  # also holds the pauses of accounts
+_KIND: Final = "budget"
+
+
+class Approvals:
+    """Asks each question once, however many workers need the answer."""
+
+    def __init__(self, store: Tessera, worker: str, say: Callable[[str], object], runtime: Runtime) -> None:
+        """Create the queue of questions if it is missing and the API key permits that."""
+        self.worker = worker
+        self._store = store
+        self._say = say
+        self._runtime = runtime
+        with suppress(Forbidden, ScopeDenied):
+            if QUEUE not in {queue.name for queue in store.queues()}:
+                store.define_queue(QUEUE)
+
+    def is_allowed(self, task_id: str, text: str, queue: str | None = None, day: str | None = None) -> bool:
+        """Return True if a person has approved the question that `task_id` identifies. Ask it if necessary.
+
+        A question about `queue` is asked only if that queue has ready tasks. A question about `day` is
+        withdrawn when that day ends.
+        """
+        try:
+            questions = self._store.questions(task_id).questions
+        except NotFound:
+            if queue is not None and not self._store.backlog(queue).ready:
+                return False
+            self._enqueue(task_id, text, day)
+            questions = []
+        answer = questions[0].answer if questions else None
+        if not questions or answer is not None:
+            self._process_queue()
+        return bool(answer == ALLOW)
+
+    def close(self, is_obsolete: Callable[[Question], bool]) -> None:
+        """Approve the open questions that no longer need a person."""
+        with suppress(Forbidden, NotFound):
+            for question in filter(is_obsolete, self._store.questions(queue=QUEUE, open=True).questions):
+                with suppress(InvalidState):  # another worker answered first
+                    self._store.answer(question.question_id, ALLOW, worker=self.worker)
+            self._process_queue()
+
+    def _enqueue(self, task_id: str, text: str, day: str | None) -> None:
+        expiry: dict[str, Any] = {}
+        if day is not None:
+            midnight_us = instant_us(f"{day}T00:00:00Z") + DAY_SECONDS * SECOND_US
+            expiry["cancel_after_seconds"] = max(1.0, (midnight_us - self._runtime.now_us()) / SECOND_US)
+        title = " ".join(text.split())[:TITLE_CHARS_MAX]
+        brief = {"question": text, "day": day}
+        self._store.enqueue(queue=QUEUE, kind=_KIND, brief=brief, task_id=task_id, title=title, **expiry)
+
+    def _process_queue(self) -> None:
+        """Park the tasks of new questions, and complete the tasks of answered ones."""
+        while lease := self._store.claim(QUEUE, self.worker, [_KIND]):
+            if lease.inputs:
+                answer = lease.inputs[-1].input
+                self._store.submit(lease.task_id, lease.fencing_token, answer, f"answered:{lease.task_id}")
+                continue
+            text = lease.brief["question"]
+            self._store.park(lease.task_id, lease.fencing_token, text, input_schema=ANSWER_SCHEMA)
+            (question,) = self._store.questions(lease.task_id).questions
+            or_until = "the next day, or until " if lease.brief.get("day") else ""
+            self._say(
+                f"{text}\nNothing more is claimed until {or_until}you answer:"
+                f" tessera questions answer {question.question_id} '\"{ALLOW}\"'"
+            )

@@ -1,0 +1,106 @@
+"""Combine accounts, budgets and repeated failures into one decision about whether a worker may claim."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.swarm.config import Budget
+from tessera.swarm.runners.agent_limits import failure_streak
+from tessera.swarm.runners.agent_limits.accounts import Accounts
+from tessera.swarm.runners.agent_limits.approvals import Approvals
+from tessera.swarm.runners.agent_limits.queue_budgets import QueueBudget
+from tessera.swarm.runners.choices import choices_of
+from tessera.swarm.spec import WorkerSpec
+
+POLL_SECONDS: Final = 1.0  # how long a decision is reused, unless the worker polls more often
+
+
+class AgentLimits:
+    """Decides from which queues the agents of one worker may claim a task.
+
+    Attributes:
+        queues: All of the worker's queues.
+        choices: The worker's program and model, followed by its fallbacks.
+        account: The account of the first choice.
+        accounts: The pauses of all accounts.
+    """
+
+    def __init__(
+        self, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
+    ) -> None:
+        assert spec.agents is not None
+        self.queues = list(spec.queues)
+        self.choices = choices_of(spec.agents, spec.argv)
+        self.account = self.choices[0].account
+        self.accounts = Accounts(store, runtime)
+        self._runtime = runtime
+        self._approvals = Approvals(store, spec.name, say, runtime)
+        self._failures = failure_streak.FailureStreak(self._approvals, runtime)
+        self._budgets = [
+            QueueBudget(store, queue, spec.budgets.get(queue, Budget()), self._approvals, runtime)
+            for queue in spec.queues
+        ]
+        self._poll_seconds = min(POLL_SECONDS, spec.poll_seconds)
+        self._lock = asyncio.Lock()
+        self._open_queues: list[str] = []
+        self._valid_until_us = 0
+        self._generation = 0  # detects an invalidation during a poll
+        self._opened_before: set[str] = set()
+
+    async def may_claim(self) -> float | list[str]:
+        """Return the queues from which a task may be claimed, or the seconds to wait if there are none."""
+        async with self._lock:  # the agents of one worker share a poll
+            if self._runtime.elapsed_us() >= self._valid_until_us:
+                generation = self._generation
+                self._open_queues = await asyncio.to_thread(self._poll)
+                if generation == self._generation:
+                    self._valid_until_us = self._runtime.elapsed_us() + int(self._poll_seconds * SECOND_US)
+        return self._open_queues or self._poll_seconds
+
+    def look_again(self) -> None:
+        """Discard the cached decision. Call this after spending anything."""
+        self._generation += 1
+        self._valid_until_us = 0
+
+    def pause_account(self, seconds: float, reason: str, account: str | None = None) -> bool:
+        """Pause an account (default: the first choice's) for all workers. Return True if it was running."""
+        is_new = self.accounts.pause(account or self.account, seconds, reason)
+        self.look_again()
+        return is_new
+
+    def failed(self, task_id: str, error: str) -> None:
+        """Record a failed attempt."""
+        self._failures.add(task_id, error)
+
+    def succeeded(self) -> None:
+        """Record a completed task."""
+        self._failures.reset()
+
+    def _poll(self) -> list[str]:
+        paused = self.accounts.paused()
+        if all(choice.account in paused for choice in self.choices) or self._failures.blocks_claims():
+            return []
+        available = [budget for budget in self._budgets if not budget.is_exhausted()]
+        for budget in available:
+            if budget.queue not in self._opened_before:
+                self._close_obsolete_questions(budget)
+                self._opened_before.add(budget.queue)
+        return [budget.queue for budget in available]
+
+    def _close_obsolete_questions(self, budget: QueueBudget) -> None:
+        """Close questions about a budget that has since been raised, and about failures before a restart."""
+        worker = self._approvals.worker
+        self._approvals.close(
+            lambda question: (
+                question.task_id.startswith(budget.question_prefix)
+                or (
+                    question.task_id.startswith(failure_streak.QUESTION_PREFIX)
+                    and question.asked_by == worker
+                )
+            )
+        )

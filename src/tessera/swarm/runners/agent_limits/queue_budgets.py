@@ -1,0 +1,49 @@
+"""Enforce the daily and total budgets of queues. Each approval grants the budgeted amount once more."""
+
+from __future__ import annotations
+
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import rfc3339
+from tessera.library import Tessera
+from tessera.swarm.config import Budget
+from tessera.swarm.runners.agent_limits.approvals import Approvals
+from tessera.swarm.runners.task_costs import TOKENS, USD, format_amount
+
+
+class QueueBudget:
+    """The budget of one queue."""
+
+    def __init__(
+        self, store: Tessera, queue: str, budget: Budget, approvals: Approvals, runtime: Runtime
+    ) -> None:
+        self.queue = queue
+        self.question_prefix = f"budget:{queue}:"  # of the task ids of its questions
+        self._store = store
+        self._budget = budget
+        self._approvals = approvals
+        self._runtime = runtime
+
+    def is_exhausted(self) -> bool:
+        """Return True if a limit has been reached and no person has approved spending more."""
+        budget, today = self._budget, rfc3339(self._runtime.now_us())[:10]
+        for day, usd, tokens in (
+            (today, budget.day_usd, budget.day_tokens),
+            (None, budget.usd, budget.tokens),
+        ):
+            if usd or tokens:
+                costs = self._store.costs(self.queue, since=day and f"{day}T00:00:00Z")
+                for limit, spent, unit in ((usd, costs.total_usd, USD), (tokens, costs.tokens, TOKENS)):
+                    if limit and self._exceeds(day, spent, limit, unit):
+                        return True
+        return False
+
+    def _exceeds(self, day: str | None, spent: float, limit: float, unit: str) -> bool:
+        allowed = limit
+        while spent >= allowed:
+            amount, period = format_amount(allowed, unit), f"on {day} (UTC)" if day else "in total"
+            task_id = f"{self.question_prefix}{day or 'all'}:{amount}-{unit}"
+            text = f"May the agents of the queue {self.queue} use more than {amount} {unit} {period}?"
+            if not self._approvals.is_allowed(task_id, text, self.queue, day):
+                return True
+            allowed += limit
+        return False

@@ -1,0 +1,66 @@
+"""The programs and models that an `[[agents]]` block can use: its own first, then its fallbacks."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+from tessera.swarm.config import Agents
+
+
+class Choice(Struct, frozen=True):
+    """A program with the model, mode and account that it uses."""
+
+    runs: str  # the `program` or `command` setting
+    name: str  # the name of the executable, which identifies the program in checkpoints
+    account: str
+    model: str | None = None  # None is the program's default
+    mode: str | None = None
+
+    def __str__(self) -> str:
+        details = [self.model, self.account != self.name and f"account {self.account}"]
+        shown = ", ".join(detail for detail in details if detail)
+        return f"{self.name} ({shown})" if shown else self.name
+
+
+def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
+    """Return a block's choices in order of preference. `argv` replaces the block's command.
+
+    A fallback that runs the block's own program inherits the settings that it omits. A fallback that runs
+    another program uses that program's defaults.
+    """
+    name = Path(argv[0]).name if argv else _name_of(block.runs)
+    first = Choice(block.runs, name, block.account or name, block.model, block.mode)
+    choices = [first]
+    for entry in block.fallback:
+        base = first
+        if entry.program is not None and entry.program != block.program:
+            base = Choice(entry.program, _name_of(entry.program), _name_of(entry.program))
+        account, model, mode = (
+            entry.account or base.account,
+            entry.model or base.model,
+            entry.mode or base.mode,
+        )
+        choices.append(Choice(base.runs, base.name, account, model, mode))
+    return choices
+
+
+def pick(choices: Sequence[Choice], retries: int, paused_accounts: Collection[str]) -> Choice | None:
+    """Return the choice for a task that has failed or was sent back `retries` times.
+
+    Each retry moves one entry down the list, and the last entry repeats. If that entry's account is paused,
+    the later entries are tried, then the earlier ones. Return None if every account is paused.
+    """
+    start = min(retries, len(choices) - 1)
+    in_order = (*choices[start:], *choices[:start])
+    return next((choice for choice in in_order if choice.account not in paused_accounts), None)
+
+
+def _name_of(command: str) -> str:
+    with suppress(ValueError, IndexError):  # a shell accepts some commands that `shlex` rejects
+        return Path(shlex.split(command)[0]).name
+    return Path(command.split()[0]).name
