@@ -1,6 +1,7 @@
-"""An agent program that speaks the Agent Client Protocol and does what the lines of its prompt say that begin
-with `>`. A session outlives its process in a file, as with real programs. It starts quickly: nothing but the
-standard library.
+"""An Agent Client Protocol program that performs the steps in its prompt: the lines that start with `> `.
+
+As with real programs, a session is stored in a file and outlives the process. Only the standard library is
+imported, so that it starts quickly.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ OPTIONS = [
 ]
 _ids = itertools.count(1)
 TURN_USD = 0.25
+MODELS = os.environ.get("SCRIPTED_MODELS", "scripted small large").split()  # the first is the default
 
 
 def send(**message: Any) -> None:
@@ -30,8 +32,8 @@ def send(**message: Any) -> None:
 
 
 def update(session: str, kind: str, **fields: Any) -> None:
-    told = {"sessionUpdate": kind, **fields}
-    send(method="session/update", params={"sessionId": session, "update": told})
+    change = {"sessionUpdate": kind, **fields}
+    send(method="session/update", params={"sessionId": session, "update": change})
 
 
 def say(session: str, text: str) -> None:
@@ -39,7 +41,7 @@ def say(session: str, text: str) -> None:
 
 
 def spend(session: str, usd: float) -> None:
-    """The protocol tells what the whole session has cost."""
+    """Add to the session's cost, and report the total, as the protocol requires."""
     with (SESSIONS / f"{session}.costs").open("a+") as file:
         file.write(f"{usd}\n")
         file.seek(0)
@@ -48,33 +50,40 @@ def spend(session: str, usd: float) -> None:
 
 
 def may_run(session: str, command: str) -> str:
-    """Ask to run a command: `yes`, `no`, or `cancelled`."""
+    """Request permission to run a command, and return `yes`, `no` or `cancelled`."""
     call = {
         "toolCallId": f"c{next(_ids)}",
         "kind": "execute",
         "title": command,
         "rawInput": {"command": command},
     }
-    asked = f"p{next(_ids)}"
+    request_id = f"p{next(_ids)}"
     params = {"sessionId": session, "toolCall": call, "options": OPTIONS}
-    send(id=asked, method="session/request_permission", params=params)
+    send(id=request_id, method="session/request_permission", params=params)
     for line in sys.stdin:
         message = json.loads(line)
-        if message.get("id") == asked:
+        if message.get("id") == request_id:
             outcome = message["result"]["outcome"]
             return str(outcome.get("optionId", outcome["outcome"]))
-    sys.exit("nobody answered")
+    sys.exit("the client did not respond")
 
 
 def save(file: Path, steps: list[str]) -> None:
-    """Write down what is left to do. A kill leaves the steps of before, or these."""
+    """Store the remaining steps atomically."""
     new = file.with_suffix(".new")
     new.write_text(json.dumps(steps))
     new.rename(file)
 
 
-def turn(session: str, prompt: str) -> str:
-    """Do the next steps; why the turn has ended."""
+def config_options(model: str) -> dict[str, Any]:
+    """Return the session's configuration options, which list the available models."""
+    values = [{"value": name, "name": name} for name in MODELS]
+    option = {"id": "model", "name": "Model", "category": "model", "type": "select", "options": values}
+    return {"configOptions": [{**option, "currentValue": model}] if MODELS else []}
+
+
+def turn(session: str, prompt: str, model: str) -> str:
+    """Perform the remaining steps, and return the stop reason."""
     file = SESSIONS / session
     steps = [line[2:] for line in prompt.splitlines() if line.startswith("> ")]
     steps = steps or os.environ.get("SCRIPTED_STEPS", "").splitlines()
@@ -86,7 +95,7 @@ def turn(session: str, prompt: str) -> str:
         if word == "write":
             name, _, text = rest.partition(" ")
             Path(name).write_text(f"{text}\n")
-        elif word == "break":  # the first time; later the file goes again
+        elif word == "break":  # create the file, or delete it once the merge queue has sent it back
             if "could not be merged" in prompt:
                 Path(rest).unlink()
             else:
@@ -98,37 +107,44 @@ def turn(session: str, prompt: str) -> str:
                 return "cancelled"
             if answer == "yes":
                 subprocess.run(rest, shell=True, check=True)
-        elif word == "leave":  # a process behind, outside of the group
+        elif word == "leave":  # leave a process running outside the process group
             subprocess.Popen(["sleep", rest], start_new_session=True)
         elif word == "crash" and rest in ("always", os.environ["TESSERA_ATTEMPT"]):
             sys.exit("scripted: out of memory")
         elif word == "hang":
             Path(rest).touch()
             time.sleep(600)
-        elif word == "think":  # until somebody cancels the turn; the next one goes on behind this step
+        elif word == "think":  # block until cancelled; the next turn continues after this step
             for line in sys.stdin:
                 if json.loads(line).get("method") == "session/cancel":
                     return "cancelled"
-            sys.exit("nobody is there any more")  # a next step would be begun, and not come to its end
-        elif word == "cost":  # so many dollars; whoever minds has a moment to cancel the turn
+            sys.exit("the client has disconnected")  # a further step could not be completed
+        elif word == "cost":  # spend dollars, then give the client a moment to cancel the turn
             spend(session, float(rest))
             if select.select([sys.stdin], [], [], 1)[0]:
                 return "cancelled"
         elif word == "await":
             while not (SESSIONS / rest).exists():
                 time.sleep(0.05)
+        elif word == "log":  # append the model and the session id to a file
+            with Path(rest).open("a") as log:
+                log.write(f"{model} {session}\n")
+        elif word == "with":  # `with MODEL STEP` performs the step only with that model
+            wanted, _, step = rest.partition(" ")
+            steps[:0] = [step] if wanted == model else []
         elif word == "say":
             say(session, rest)
-        elif word == "fail":  # the model does not answer: these words are not the agent's
+        elif word == "fail":  # an error of the program, which has no message id
             update(session, "agent_message_chunk", content={"type": "text", "text": rest})
             return "end_turn"
-        elif word == "stop":  # the turn ends with these words, and the next one goes on
+        elif word == "stop":  # end the turn with this message; the next turn continues
             say(session, rest)
             return "end_turn"
     return "end_turn"
 
 
 def main() -> None:
+    model = MODELS[0] if MODELS else ""
     for line in sys.stdin:
         message = json.loads(line)
         method, params, number = message.get("method"), message.get("params", {}), message.get("id")
@@ -137,16 +153,21 @@ def main() -> None:
             send(id=number, result={"protocolVersion": 1, "agentCapabilities": capabilities})
         elif method == "session/new":
             session = f"s{time.time_ns()}"
-            send(id=number, result={"sessionId": session})
+            send(id=number, result={"sessionId": session, **config_options(model)})
         elif method == "session/resume" and not (SESSIONS / params["sessionId"]).exists():
-            send(id=number, error={"code": -32002, "message": "Nothing was ever said in this session"})
-        elif method in ("session/resume", "session/set_mode"):
+            send(id=number, error={"code": -32002, "message": "This session has no messages"})
+        elif method == "session/set_config_option" and params["value"] not in MODELS:
+            send(id=number, error={"code": -32602, "message": "Invalid params"})
+        elif method in ("session/resume", "session/set_config_option"):
+            model = params.get("value", model)
+            send(id=number, result=config_options(model))
+        elif method == "session/set_mode":
             send(id=number, result={})
         elif method == "session/prompt" and os.environ.get("SCRIPTED_LOGGED_OUT"):
             send(id=number, error={"code": -32000, "message": "Authentication required"})
         elif method == "session/prompt":
             session = params["sessionId"]
-            reason = turn(session, params["prompt"][0]["text"])
+            reason = turn(session, params["prompt"][0]["text"], model)
             spend(session, TURN_USD)
             usage = {"inputTokens": 7, "outputTokens": 3, "totalTokens": 10}
             send(id=number, result={"stopReason": reason, "usage": usage})

@@ -1,4 +1,4 @@
-"""What agents may do without a question, and how a limit of an account is told from a failure."""
+"""Permission rules, the recognition of usage limits, and the order of fallbacks."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import pytest
 from acp.schema import ToolCallUpdate
 
 from tessera.core.timestamps import instant_us
+from tessera.swarm.config import Agents, Fallback
+from tessera.swarm.runners.choices import choices_of, pick
 from tessera.swarm.runners.permissions import Request, Rules, request_of
 from tessera.swarm.runners.usage_limits import is_limit, limited_until
 
@@ -29,34 +31,36 @@ NOW = "2026-12-24T18:30"
         (("all",), "other", "anything", True),
     ],
 )
-def test_rules(rules: tuple[str, ...], kind: str, what: str, allowed: bool) -> None:
-    """A pattern lets no second command through."""
+def test_allow_rules(rules: tuple[str, ...], kind: str, what: str, allowed: bool) -> None:
+    """A pattern for one command does not allow a second command that is chained to it."""
     assert Rules(rules).allow(Request(kind, what), "/work") is allowed
 
 
-def test_files_outside_of_the_worktree(tmp_path: Path) -> None:
-    """An agent changes its own files without a question, others not, whatever they are called."""
+def test_edits_outside_the_worktree_need_approval(tmp_path: Path) -> None:
+    """Paths are resolved first, so `..` and symbolic links do not escape the worktree."""
     (tmp_path / "link").symlink_to("/etc")
     for path, allowed in (("a.py", True), ("../a.py", False), ("link/hosts", False), ("/etc/hosts", False)):
         assert Rules().allow(Request("edit", "Edit", (path,)), str(tmp_path)) is allowed
-    assert not Rules().allow(Request("edit", "Edit"), str(tmp_path))  # it does not say which file
+    assert not Rules().allow(Request("edit", "Edit"), str(tmp_path))  # the request names no file
 
 
 @pytest.mark.parametrize("command", ["/bin/bash -lc 'make test'", ["bash", "-lc", "make test"], "make test"])
-def test_a_command_without_its_shell(command: str | list[str]) -> None:
-    """Programs put a shell around what they run."""
+def test_the_shell_wrapper_is_removed_from_a_command(command: str | list[str]) -> None:
+    """Rules match the command itself, although programs wrap it in a shell."""
     call = ToolCallUpdate(tool_call_id="1", kind="execute", title="Run", raw_input={"command": command})
     assert request_of(call).what == "make test"
 
 
 @pytest.mark.parametrize(
-    ("said", "until"),
+    ("message", "until"),
     [
         ("You've hit your session limit \u00b7 resets 8pm (America/New_York)", "2026-12-25T01:00"),
         ("You've hit your weekly limit \u00b7 resets Dec 28, 9am (Europe/Berlin)", "2026-12-28T08:00"),
         ("Claude AI usage limit reached|1798146000", "2026-12-24T21:00"),
-        ("You've hit your usage limit. Visit https://x.y to purchase more credits or try again at 8:05 PM.",
-         "2026-12-24T20:05"),
+        (
+            "You've hit your usage limit. Visit https://x.y to purchase more credits or try again at 8:05 PM.",
+            "2026-12-24T20:05",
+        ),
         ("You've hit your usage limit. Try again in 3 days 5 hours.", "2026-12-27T23:30"),
         ("API Error: 429 Too Many Requests", "2026-12-24T18:40"),
         ("I added a rate limiter; it resets at noon.", None),
@@ -64,15 +68,46 @@ def test_a_command_without_its_shell(command: str | list[str]) -> None:
         ('File "app.py", line 429, in main', None),
         ("You've hit your usage limit. " + "So the text of this page says. " * 30, None),
     ],
-)  # fmt: skip
-def test_limits_of_an_account(said: str, until: str | None) -> None:
-    """The instant is the one that the program names, in the time zone that it names."""
-    found = limited_until(said, instant_us(f"{NOW}:00Z"), UTC)
+)
+def test_reset_time_of_a_usage_limit(message: str, until: str | None) -> None:
+    """The reset time is parsed from the message, in the time zone that the message specifies."""
+    found = limited_until(message, instant_us(f"{NOW}:00Z"), UTC)
     assert found == (until and instant_us(f"{until}:00Z"))
 
 
-def test_an_agents_own_words_are_no_limit() -> None:
-    """An agent that works on limits talks about them."""
+def test_a_summary_that_mentions_limits_is_not_a_limit() -> None:
+    """Only a message that starts like a program's limit error counts."""
     assert is_limit("You've hit your session limit \u00b7 resets 8pm")
     assert is_limit('API Error: 429 {"type":"error"}')
     assert not is_limit("Added a retry for 429 Too Many Requests.")
+
+
+FALLBACKS = (Fallback(model="opus"), Fallback("codex"), Fallback("claude", account="spare"))
+CHOICES = choices_of(Agents("claude", model="sonnet", mode="plan", fallback=FALLBACKS))
+
+
+def test_a_fallback_inherits_settings_only_from_the_same_program() -> None:
+    """One program's models and modes mean nothing to another."""
+    assert [(str(choice), choice.mode) for choice in CHOICES] == [
+        ("claude (sonnet)", "plan"),
+        ("claude (opus)", "plan"),
+        ("codex", None),
+        ("claude (sonnet, account spare)", "plan"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("retries", "paused", "index"),
+    [
+        (0, (), 0),
+        (1, (), 1),
+        (9, (), 3),
+        (0, ("claude",), 2),
+        (2, ("codex",), 3),
+        (3, ("spare",), 0),
+        (1, ("claude", "codex", "spare"), None),
+    ],
+)
+def test_order_of_fallbacks(retries: int, paused: tuple[str, ...], index: int | None) -> None:
+    """Each retry moves down the list, and entries whose account is paused are skipped."""
+    assert pick(CHOICES, retries, paused) == (None if index is None else CHOICES[index])

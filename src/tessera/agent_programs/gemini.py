@@ -6,4 +6,4 @@ from typing import Final
 
 from tessera.agent_programs.record import AgentProgram
 
-GEMINI: Final = AgentProgram(name="gemini", acp_arguments=("--experimental-acp",))
+GEMINI: Final = AgentProgram(name="gemini", acp_arguments=("--experimental-acp",), acp_model_option=False)

@@ -6,4 +6,4 @@ from typing import Final
 
 from tessera.agent_programs.record import AgentProgram
 
-QWEN: Final = AgentProgram(name="qwen", acp_arguments=("--acp",))
+QWEN: Final = AgentProgram(name="qwen", acp_arguments=("--acp",), acp_model_option=False)

@@ -36,6 +36,7 @@ class AgentProgram(NamedTuple):
     labels_messages: bool = False  # the agent's ACP messages have ids, and the program's errors have none
 
     model_flag: str = "--model"  # selects the model on its command line
+    acp_model_option: bool = True  # False if it needs `model_flag` under ACP too
     fork_arguments: tuple[str, ...] = ()  # followed by a session id, these open a copy of that conversation
 
     def config_directory(self, environ: Mapping[str, str]) -> Path:
