@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import threading
-from pathlib import Path
 
 import pytest
 
@@ -77,14 +75,11 @@ def test_a_worker_keeps_the_cause_of_a_long_error(store: Tessera) -> None:
     assert cause_of(store.task(task_id).last_error) == cause_of(SAME[0])
 
 
-def test_a_command_keeps_the_cause_of_a_long_error(tmp_path: Path) -> None:
+def test_a_command_keeps_the_cause_of_a_long_error() -> None:
     """The cause is kept even if the exception's type is 50 KB before the end of stderr."""
     command = [sys.executable, "-c", "raise OSError('no disk\\n' + 'line\\n' * 10_000)"]
-    ended = threading.Event()
-    with Program(command, b"", b"{}", {}, str(tmp_path)) as program:
-        program.start()
-        program.when_ended(ended.set)
-        assert ended.wait(60)
+    with Program(command, b"", b"{}", {}) as program:
+        assert program.start().wait(60)
         assert cause_of(program.verdict(False).error) == cause_of("OSError: no disk")
 
 

@@ -6,6 +6,7 @@ that suit new projects.
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Annotated, Final, Literal
 
@@ -92,11 +93,27 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
 
     setup: NonBlank | None = None
     teardown: NonBlank | None = None
-    env: dict[str, str] = {}
+    env: dict[str, str] = {}  # values may refer to other variables as ${NAME}
     copy: tuple[NonBlank, ...] = ()  # gitignore patterns, in addition to those in `.worktreeinclude`
-    caches: dict[str, str] = {}
+    caches: dict[str, str] = {}  # name -> path in the worktree that links to the cache, or "" for no link
     ports: Annotated[int, Meta(ge=0, le=1_000)] = 10
     timeout_seconds: PositiveFloat = 1_800  # for `setup`, for `teardown` and for each commit hook
+
+    def __post_init__(self) -> None:
+        for name, value in self.env.items():
+            if not (name.isascii() and name.isidentifier()) or "\0" in value:
+                raise ValueError(f"`env` has an invalid variable {name!r}: use letters, digits and _")
+            if name.startswith("TESSERA_WORKTREE"):
+                raise ValueError(f"`env` cannot set {name}, because Tessera sets it")
+        for name, link in self.caches.items():
+            if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", name):
+                raise ValueError(f"`caches` has an invalid name {name!r}: use a-z, digits, _ and -")
+            parts = Path(link).parts
+            if link and (not parts or link.startswith(("/", "~")) or {"..", ".git"} & set(parts)):
+                raise ValueError(
+                    f"the cache {name!r} cannot be linked at {link!r}: use a path inside the worktree, such"
+                    ' as "target", or "" for no link'
+                )
 
 
 class Landing(Struct, frozen=True, forbid_unknown_fields=True):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 import signal
 import sys
 import threading
@@ -15,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
 from tessera.core.safe_text import shortened
 from tessera.core.temporary_directories import sweep
@@ -25,7 +25,7 @@ from tessera.worker.agent_runs import AgentRun, record_job
 from tessera.worker.circuit_breaker import PAUSE_SECONDS, CircuitBreaker
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Failed, Release, Unfit
-from tessera.worker.program import CANNOT_RUN, SCRATCH_PREFIX, Program, Verdict
+from tessera.worker.program import CANNOT_RUN, SCRATCH_PREFIX, Program, Start, Verdict, start_here
 from tessera.worker.worker import Worker
 
 GRACE_SECONDS: Final = 5  # between SIGTERM and SIGKILL
@@ -45,18 +45,21 @@ class CommandHandler:
         env: dict[str, str],
         *,
         text: bool = False,
+        truncate: bool = False,
         breaker: CircuitBreaker | None = None,
         warn: Callable[[str], None] = reports.log.warning,
     ) -> None:
         """Create the handler.
 
-        With `text`, the command's stdout is returned as a string instead of being parsed as JSON. `breaker`
-        tracks failures caused by the worker's setup; without a breaker, every failure counts against the
-        task. `warn` receives messages for the user.
+        With `text`, the command's stdout is returned as a string instead of being parsed as JSON. With
+        `truncate` as well, only the end of a long stdout is returned, so its size never fails the task.
+        `breaker` tracks failures caused by the worker's setup; without a breaker, every failure counts
+        against the task. `warn` receives messages for the user.
         """
         self._command = command
         self._env = env
         self._text = text
+        self._truncate = truncate
         self._breaker = breaker
         self._warn = warn
 
@@ -67,19 +70,20 @@ class CommandHandler:
         """
         return await self.run(lease, context, msgspec.json.encode(lease.brief) + b"\n")
 
-    async def run(self, lease: Lease, context: Context, stdin: bytes, cwd: str | None = None) -> Any:
-        """Run the command with the given stdin and working directory, and return its output."""
-        with Program(self._command, stdin, msgspec.json.encode(lease), self._env_for(lease), cwd) as program:
+    async def run(self, lease: Lease, context: Context, stdin: bytes, start: Start = start_here) -> Any:
+        """Run the command with the given stdin, and return its output. `start` creates the process."""
+        env = self._env | lease_environment(lease)
+        with Program(self._command, stdin, msgspec.json.encode(lease), env, start) as program:
             try:
-                program.start()
+                process = program.start()
             except OSError as error:  # a problem with the command or this machine, not with the task
                 cause = cannot_run(self._command[0], error)
                 raise Unfit(cause.detail) from cause
             context.shows_life(program.has_printed)
             context.when_renewed(lambda renewed: program.update_lease_file(msgspec.json.encode(renewed)))
-            if not await self._wait_for_exit(program, context):
+            if not await self._wait_for_exit(process, context):
                 return Release()
-            verdict = await asyncio.to_thread(program.verdict, self._text)
+            verdict = await asyncio.to_thread(program.verdict, self._text, truncate=self._truncate)
         if verdict.warning:
             self._warn(f"{lease.task_id}: {verdict.warning}")
         if verdict.run is not None:
@@ -125,43 +129,27 @@ class CommandHandler:
         except TesseraError as error:
             self._warn(f"{lease.task_id}: could not record the cost of the run: {error.code}: {error}")
 
-    def _env_for(self, lease: Lease) -> dict[str, str]:
-        return {
-            **os.environ,
-            **self._env,
-            "TESSERA_TASK_ID": lease.task_id,
-            "TESSERA_FENCING_TOKEN": str(lease.fencing_token),
-            "TESSERA_QUEUE": lease.queue,
-            "TESSERA_KIND": lease.kind,
-            "TESSERA_WORKER": lease.worker,
-            "TESSERA_ATTEMPT": str(lease.attempts),
-        }
-
     @staticmethod
-    async def _wait_for_exit(program: Program, context: Context) -> bool:
+    async def _wait_for_exit(process: ChildProcess, context: Context) -> bool:
         """Wait for the command to exit. Return True if it exited on its own, or False if it was terminated.
 
         If the worker stops or the lease is lost, send SIGTERM and give the command a grace period to exit. A
         lost lease is signalled by cancelling this coroutine. If the coroutine is cancelled while the worker
         is shutting down, there is no grace period.
         """
-        loop, exited = asyncio.get_running_loop(), asyncio.Event()
-
-        def notify() -> None:
-            with suppress(RuntimeError):  # the loop is closed, so nothing is waiting
-                loop.call_soon_threadsafe(exited.set)
-
-        program.when_ended(notify)
-        ended, interrupted = asyncio.ensure_future(exited.wait()), asyncio.ensure_future(context.told())
+        ended, interrupted = (
+            asyncio.ensure_future(process.wait_async()),
+            asyncio.ensure_future(context.told()),
+        )
         try:
             await asyncio.wait({ended, interrupted}, return_when=asyncio.FIRST_COMPLETED)
             if ended.done():
                 return True
-            await _terminate(program, ended)
+            await process.stop_async(GRACE_SECONDS)
             return False
         except asyncio.CancelledError:
             if not context.stopping:
-                await _terminate(program, ended)
+                await process.stop_async(GRACE_SECONDS)
             raise
         finally:
             ended.cancel()
@@ -184,6 +172,18 @@ def run_worker(worker: Worker, *, once: bool, drain: bool) -> None:
         except Unfit as unfit:
             cause = unfit.__cause__  # carries the error code
             raise cause if isinstance(cause, TesseraError) else TesseraError(str(unfit)) from unfit
+
+
+def lease_environment(lease: Lease) -> dict[str, str]:
+    """Return the environment variables that identify a command's task and lease."""
+    return {
+        "TESSERA_TASK_ID": lease.task_id,
+        "TESSERA_FENCING_TOKEN": str(lease.fencing_token),
+        "TESSERA_QUEUE": lease.queue,
+        "TESSERA_KIND": lease.kind,
+        "TESSERA_WORKER": lease.worker,
+        "TESSERA_ATTEMPT": str(lease.attempts),
+    }
 
 
 def store_environment(url: str, key_file: str | None) -> dict[str, str]:
@@ -216,15 +216,6 @@ def how_holder_ended(store: Tessera, lease: Lease) -> str:
         if task.attempts == lease.attempts and task.pending_children:
             return reports.SPLIT
     return reports.HANDED_BACK
-
-
-async def _terminate(program: Program, ended: asyncio.Future[Any]) -> None:
-    """Send SIGTERM, and wait up to `GRACE_SECONDS` for the command to exit.
-
-    Any process that remains is killed later, when the `Program` context exits.
-    """
-    program.signal(signal.SIGTERM)
-    await asyncio.wait({ended}, timeout=GRACE_SECONDS)
 
 
 def cannot_run(program: str, error: OSError) -> TesseraError:

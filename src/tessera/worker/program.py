@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
-import threading
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
+
+import msgspec
 
 from tessera.core.atomic_write import atomic_write
+from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.limits import OUTPUT_BYTES_MAX
-from tessera.core.process_group import Watchdog
 from tessera.core.safe_text import json_value, shortened
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.text_decoding import NotText, decoded, encoding_of
@@ -23,12 +23,30 @@ from tessera.worker.agent_runs import AgentRun, parse_run
 
 SCRATCH_PREFIX: Final = "tessera-work."  # name prefix of the temporary directories
 STDOUT_BYTES_MAX: Final = 4 * OUTPUT_BYTES_MAX  # leaves room for whitespace and escapes
+TRUNCATE_ABOVE_BYTES: Final = OUTPUT_BYTES_MAX // 2  # as JSON; leaves room for what a caller adds
+KEPT_BYTES: Final = OUTPUT_BYTES_MAX // 16  # JSON escapes can make text six times as long
 NOT_JSON: Final = "stdout is not a single JSON document (for plain text, use `tessera work --text`)"
 # Exit codes with which shells, `env`, `nice` and similar tools report that they could not run a program.
 CANNOT_RUN: Final = {
     126: "exit code 126, a program is not executable (check its permissions, or run `chmod +x`)",
     127: "exit code 127, a program was not found (check that it is installed and on this worker's PATH)",
 }
+
+
+class Start(Protocol):
+    """A function that starts a command. It chooses the working directory and the base environment."""
+
+    def __call__(
+        self, argv: Sequence[str], *, env: Mapping[str, str], stdin: Stream, stdout: Stream, stderr: Stream
+    ) -> ChildProcess:
+        """Start `argv` with the additional variables in `env`. Raise `OSError` if it cannot start."""
+
+
+def start_here(
+    argv: Sequence[str], *, env: Mapping[str, str], stdin: Stream, stdout: Stream, stderr: Stream
+) -> ChildProcess:
+    """Start a command in this process's working directory, adding `env` to this process's environment."""
+    return ChildProcess(argv, env={**os.environ, **env}, stdin=stdin, stdout=stdout, stderr=stderr)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,26 +146,23 @@ class Program:
         stdin: bytes,
         lease: bytes,
         env: Mapping[str, str],
-        cwd: str | None = None,
+        start: Start = start_here,
     ) -> None:
-        self._cwd = cwd
+        self._start = start
         self._command = command
         self._input_files = {"stdin": stdin, "lease.json": lease}
         self._env = env
         self._files = ExitStack()
-        self._started = False
         self._printed = 0  # bytes of output at the last check
 
     def __enter__(self) -> Program:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._started:
-            self.reap()
         self._files.close()
 
-    def start(self) -> None:
-        """Start the command. Raise `OSError` if it cannot be started."""
+    def start(self) -> ChildProcess:
+        """Start the command and return its process. Raise `OSError` if it cannot be started."""
         self._directory = self._files.enter_context(TemporaryDirectory(SCRATCH_PREFIX))
         for name, content in self._input_files.items():
             with self._create(name) as file:
@@ -155,19 +170,11 @@ class Program:
         stdin = self._files.enter_context((self._directory / "stdin").open("rb"))
         self._stdout = self._files.enter_context(self._create("stdout"))
         self._stderr = self._files.enter_context(self._create("stderr"))
-        self._leash = Watchdog()
-        self._files.callback(self._leash.stop_watching)
-        self._process = subprocess.Popen(  # noqa: S603 - runs the user's command by design
-            self._command,
-            stdin=stdin,
-            stdout=self._stdout,
-            stderr=self._stderr,
-            start_new_session=True,
-            env={**self._env, "TESSERA_LEASE_FILE": str(self._directory / "lease.json")},
-            cwd=self._cwd,
+        env = {**self._env, "TESSERA_LEASE_FILE": str(self._directory / "lease.json")}
+        self._process = self._files.enter_context(
+            self._start(self._command, env=env, stdin=stdin, stdout=self._stdout, stderr=self._stderr)
         )
-        self._started = True
-        self._leash.hold(self._process.pid)
+        return self._process
 
     def has_printed(self) -> bool:
         """Return True if the command has printed anything since the previous call."""
@@ -180,52 +187,32 @@ class Program:
         with atomic_write(self._directory / "lease.json", sync=False) as file:
             file.write(lease)
 
-    def when_ended(self, callback: Callable[[], None]) -> None:
-        """Call `callback` from another thread as soon as the command exits."""
+    def verdict(self, text: bool, *, truncate: bool = False) -> Verdict:
+        """Return the result to submit. Call this after the command has exited.
 
-        def watch() -> None:
-            # Wait without reaping, so that the process id stays reserved until `reap` and a signal to the
-            # group cannot hit an unrelated process. Platforms without `waitid` have to reap here.
-            if hasattr(os, "waitid"):
-                with suppress(ChildProcessError):  # already reaped, so it has exited
-                    os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOWAIT)
-            else:
-                self._process.wait()
-            callback()
-
-        threading.Thread(target=watch, name="tessera-work-watch", daemon=True).start()
-
-    def signal(self, number: signal.Signals) -> None:
-        """Send a signal to all remaining processes in the command's process group."""
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(self._process.pid, number)
-
-    def reap(self) -> int:
-        """Kill any processes left in the command's process group, and return the command's exit code.
-
-        If a signal ended the command, the exit code is the negated signal number.
+        With `text` and `truncate`, oversized output is cut to its last `KEPT_BYTES` bytes.
         """
-        if self._process.returncode is None:
-            self.signal(signal.SIGKILL)
-            self._leash.stop_watching()
-        return self._process.wait()
-
-    def verdict(self, text: bool) -> Verdict:
-        """Return the result to submit. Call this after the command has exited."""
-        code = self.reap()
+        code = self._process.reap()
         self._stdout.seek(0)
         run = parse_run(iter(partial(self._stdout.readline, STDOUT_BYTES_MAX), b""))
         self._stdout.seek(0)
         stdout = _tail(self._stdout) if code else self._stdout.read(STDOUT_BYTES_MAX + 1)
-        return judge(code, stdout, _tail(self._stderr), text=text, run=run)
+        verdict = judge(code, stdout, _tail(self._stderr), text=text, run=run)
+        if not (text and truncate and code == 0):
+            return verdict
+        output = verdict.output.encode(errors="replace") if verdict.ok else _tail(self._stdout, KEPT_BYTES)
+        if verdict.ok and len(msgspec.json.encode(output.decode())) <= TRUNCATE_ABOVE_BYTES:
+            return verdict
+        end = output[-KEPT_BYTES:].decode(errors="ignore").rstrip("\r\n")
+        return Verdict(ok=True, output=f"[earlier output omitted]\n{end}", run=run)
 
     def _create(self, name: str) -> Any:
         """Create a file in the private directory. Only the current user can access the file."""
         return open(self._directory / name, "x+b", opener=lambda path, flags: os.open(path, flags, 0o600))
 
 
-def _tail(file: Any) -> bytes:
-    """Read the last `ANALYZED_BYTES_MAX` bytes of a file. Only that much is searched for an error's cause."""
+def _tail(file: Any, limit: int = ANALYZED_BYTES_MAX) -> bytes:
+    """Read the last `limit` bytes of a file. The default is as much as is searched for an error's cause."""
     size = file.seek(0, os.SEEK_END)
-    file.seek(max(0, size - ANALYZED_BYTES_MAX))
+    file.seek(max(0, size - limit))
     return bytes(file.read())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -139,15 +139,29 @@ class Worktree:
             self.git.run(*command, "--no-gpg-sign", stdin=text)
         return True
 
-    def mark_generated(self) -> None:
+    def changed_files(self) -> list[str]:
+        """Return the modified and untracked files, apart from those that the setup command generated."""
+        return sorted(set(self._modified()) - set(self._untouched())) + self._untracked()
+
+    def mark_generated(self, keep: Collection[str] = ()) -> None:
         """Keep the current uncommitted changes out of later commits. Call this after preparing the worktree.
 
         New files become ignored in this worktree. Changes to tracked files, such as a rewritten lock file,
-        are left out unless the file changes again.
+        are left out unless the file changes again. The files in `keep` are an agent's work, and are exempt.
         """
-        generated = {name: _fingerprint(self.path / name) for name in self._modified()}
+        work = set(keep)
+        generated = {name: _fingerprint(self.path / name) for name in self._modified() if name not in work}
         (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(_by_bytes(generated)))
-        if not (untracked := self._untracked("--directory", "--no-empty-directory")):
+        untracked = self._untracked("--directory", "--no-empty-directory")
+        mixed = tuple(entry for entry in untracked if any(name.startswith(entry) for name in work))
+        if mixed:  # a directory that also holds work cannot be ignored as a whole
+            untracked = [entry for entry in untracked if entry not in mixed]
+            untracked += [name for name in self._untracked() if name.startswith(mixed) and name not in work]
+        self.ignore(untracked)
+
+    def ignore(self, untracked: Collection[str]) -> None:
+        """Make git ignore these paths in this worktree only, without editing `.gitignore`."""
+        if not untracked:
             return
         ignore = self.git_dir / "tessera-ignore"
         rules = ignore.read_bytes() if ignore.exists() else self._global_ignore_rules()

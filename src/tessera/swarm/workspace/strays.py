@@ -1,65 +1,116 @@
-"""Processes that an agent has started and left behind, outside of its own process group."""
+"""Find and terminate the processes that commands in a worktree have left running.
+
+A daemon leaves its process group but keeps its environment, so processes are identified by environment
+variables that every command in a worktree inherits.
+"""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+import signal
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import psutil
 
+from tessera.core.runtime import real_runtime
 from tessera.wake.processes import started
 
-WORKTREE: Final = "TESSERA_WORKTREE"  # every process of an agent has it in its environment
-OWNER: Final = "TESSERA_WORKTREE_OWNER"  # and this: who started the agent
-END_SECONDS: Final = 3.0
+WORKTREE: Final = "TESSERA_WORKTREE"  # the worktree's path
+OWNER: Final = "TESSERA_WORKTREE_OWNER"  # the Tessera process that started the command
+SCOPE: Final = "TESSERA_WORKTREE_SCOPE"  # `SERVERS`, or an id of one run of a command; empty for an agent
+SERVERS: Final = "servers"  # processes that run until the worktree is released
+GRACE_SECONDS: Final = 3.0  # between SIGTERM and SIGKILL
+POLL_SECONDS: Final = 0.02
+_SIGNALS: Final = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)  # repeated for processes that just forked
 
 
 def owner() -> str:
-    """This process, in words that no later one has."""
-    return f"{os.getpid()}:{started(os.getpid())}"
+    """Return this process's identity: its id and start time, which no later process shares."""
+    return _identity(os.getpid())
 
 
-def marks(worktree: object) -> dict[str, str]:
-    """What a process that works there has in its environment, and hands on to its children."""
-    return {WORKTREE: str(worktree), OWNER: owner()}
+def is_alive(identity: str) -> bool:
+    """Return True if the process with this identity is still running."""
+    pid, _, start_time = identity.partition(":")
+    return pid.isdigit() and started(int(pid)) == start_time
 
 
-def is_alive(told: str) -> bool:
-    """Whether the process that `owner` has named is still there."""
-    pid, _, born = told.partition(":")
-    return pid.isdigit() and started(int(pid)) == born
+def marks(worktree: Path | str) -> dict[str, str]:
+    """Return the environment variables that mark a process and its descendants as part of a worktree."""
+    return {WORKTREE: str(worktree), OWNER: owner(), SCOPE: ""}
 
 
-def end_of_worktree(path: str) -> None:
-    """End every process that belongs to a worktree, whoever started it."""
-    _end(lambda environ: environ.get(WORKTREE) == path)
+def in_scope(worktree: Path, scope: str) -> list[str]:
+    """Return the identities of a worktree's running processes that have this `SCOPE`."""
+    return _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) == scope)
 
 
-def end_of_dead_owners(folder: Path) -> int:
-    """End what belongs to agents below a folder whose owner has ended, even by SIGKILL. How many processes
-    there were.
+def in_group(group: int) -> list[str]:
+    """Return the identities of the running processes in a process group."""
+    found = []
+    for pid in psutil.pids():
+        with suppress(OSError):
+            if os.getpgid(pid) == group:
+                found.append(_identity(pid))
+    return list(filter(is_alive, found))
+
+
+def end_scope(worktree: Path, scope: str, also: Collection[str] = ()) -> None:
+    """Terminate a worktree's processes that have this `SCOPE`, and those with the identities in `also`."""
+    _end(lambda: [*in_scope(worktree, scope), *filter(is_alive, also)])
+
+
+def end_of_worktree(worktree: Path | str) -> None:
+    """Terminate all processes of a worktree, whoever started them, except its servers."""
+    _end(lambda: _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) != SERVERS))
+
+
+def end_of_dead_owners(directory: Path) -> int:
+    """Terminate the processes, including servers, whose owner has exited. Return how many there were.
+
+    Only worktrees below `directory` are considered.
     """
-    return _end(
-        lambda env: OWNER in env and Path(env[WORKTREE]).is_relative_to(folder) and not is_alive(env[OWNER])
-    )
+
+    def is_orphan(env: Mapping[str, str]) -> bool:
+        return OWNER in env and Path(env[WORKTREE]).is_relative_to(directory) and not is_alive(env[OWNER])
+
+    return _end(lambda: _marked(is_orphan))
 
 
-def _end(is_meant: Callable[[Mapping[str, str]], bool]) -> int:
-    meant = []
-    for process in psutil.process_iter():
-        with suppress(psutil.Error, OSError):  # it is another user's, or has ended meanwhile
-            if process.pid == os.getpid() or process.uids().real != os.getuid():
-                continue
-            environ = process.environ()
-            if WORKTREE in environ and is_meant(environ):
-                process.terminate()
-                meant.append(process)
-    _, alive = psutil.wait_procs(meant, timeout=END_SECONDS)
-    for process in alive:
-        with suppress(psutil.Error):
-            process.kill()
-    psutil.wait_procs(alive, timeout=END_SECONDS)
-    return len(meant)
+def _identity(pid: int) -> str:
+    return f"{pid}:{started(pid)}"
+
+
+def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
+    """Return the identities of the running processes of any worktree whose environment matches."""
+    found = (_identity(pid) for pid, env in _environments() if WORKTREE in env and matches(env))
+    return list(filter(is_alive, found))
+
+
+def _environments() -> Iterator[tuple[int, Mapping[str, str]]]:
+    """Yield the id and the environment of each of the user's other processes."""
+    for pid in psutil.pids():
+        with suppress(psutil.Error, OSError):  # the process has exited, or is not readable
+            process = psutil.Process(pid)
+            if pid != os.getpid() and process.uids().real == os.getuid():
+                yield pid, process.environ()
+
+
+def _end(find: Callable[[], list[str]]) -> int:
+    """Terminate the processes that `find` returns, and return their number. Never reap one."""
+    ended: set[str] = set()
+    for number in _SIGNALS:
+        if not (running := {*find(), *filter(is_alive, ended)}):
+            break
+        ended |= running
+        for identity in running:
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(int(identity.partition(":")[0]), number)
+        for _ in range(round(GRACE_SECONDS / POLL_SECONDS)):
+            if not any(map(is_alive, running)):
+                break
+            real_runtime().sleep(POLL_SECONDS)
+    return len(ended)

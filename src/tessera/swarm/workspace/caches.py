@@ -1,0 +1,35 @@
+"""Named directories that all worktrees of a repository share, and that outlive them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from tessera.swarm.workspace.included_files import make_parents
+
+
+def environment(state: Path, names: Iterable[str]) -> dict[str, str]:
+    """Return a `TESSERA_CACHE_NAME` variable with the path of each cache in the state directory `state`."""
+    return {f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(_path(state, name)) for name in names}
+
+
+def link(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
+    """Create the caches and link them into a worktree. Return the paths that are now links to a cache.
+
+    `caches` maps names to paths in the worktree. A path that is already taken is left as it is.
+    """
+    linked = []
+    for name, relative in caches.items():
+        cache, path = _path(state, name), worktree / relative
+        cache.mkdir(parents=True, exist_ok=True)
+        if relative and make_parents(worktree, relative):
+            if not os.path.lexists(path):
+                path.symlink_to(cache)
+            if path.is_symlink() and path.readlink() == cache:
+                linked.append(str(path.relative_to(worktree)))
+    return linked
+
+
+def _path(state: Path, name: str) -> Path:
+    return state / "caches" / name

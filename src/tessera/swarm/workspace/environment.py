@@ -1,0 +1,74 @@
+"""Build the environment for a worktree's commands, so that nothing in it leads back to the checkout."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from tessera.swarm.workspace import editable_installs
+
+# These would direct git commands in a worktree to another repository.
+_GIT_LOCATIONS: Final = re.compile(
+    r"GIT_(DIR|COMMON_DIR|(IMPLICIT_)?WORK_TREE|INDEX_FILE|OBJECT_DIRECTORY|ALTERNATE_OBJECT_DIRECTORIES"
+    r"|CONFIG|GRAFT_FILE|SHALLOW_FILE|NAMESPACE|PREFIX|QUARANTINE_PATH)"
+)
+# Variables with one or more paths from which tools load code, or to which they install it.
+_CODE_PATHS: Final = (
+    *("PATH", "PYTHONPATH", "NODE_PATH", "GOPATH", "GOBIN", "GOWORK", "GEM_HOME", "GEM_PATH"),
+    *("BUNDLE_GEMFILE", "CARGO_TARGET_DIR", "UV_PROJECT", "UV_PROJECT_ENVIRONMENT", "UV_PYTHON"),
+)
+_REFERENCE: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(?::-([^}]*))?\})", re.ASCII)
+
+
+def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
+    """Return this process's environment, adjusted for a worktree of the checkout at `root`.
+
+    With a setup command, the worktree has its own dependencies, so the checkout's are hidden. Without one,
+    commands depend on the tools that are installed in the checkout.
+    """
+    env = {name: value for name, value in os.environ.items() if not _GIT_LOCATIONS.fullmatch(name)}
+    if has_setup:
+        _deactivate_python(env, root)
+        if not Path.home().is_relative_to(root):  # a repository of dotfiles contains all the user's tools
+            env |= {name: _redirected(env[name], root, worktree) for name in _CODE_PATHS if name in env}
+    ceilings = filter(None, [str(worktree.parent), env.get("GIT_CEILING_DIRECTORIES")])
+    env |= {"PWD": str(worktree), "GIT_CEILING_DIRECTORIES": os.pathsep.join(ceilings)}
+    return env | editable_installs.environment(root, worktree, env)
+
+
+def expand(value: str, env: Mapping[str, str]) -> str:
+    """Replace `$NAME`, `${NAME}` and `${NAME:-default}` as a shell does. `$$` is a literal dollar sign."""
+    return _REFERENCE.sub(
+        lambda match: "$" if match[0] == "$$" else env.get(match[1] or match[2]) or match[3] or "", value
+    )
+
+
+def _deactivate_python(env: dict[str, str], root: Path) -> None:
+    """Keep installers, which write to the activated Python environment, out of the user's own."""
+    for variable in ("VIRTUAL_ENV", "CONDA_PREFIX"):
+        if not env.get(variable):
+            continue
+        prefix = Path(env[variable]).resolve()
+        is_inside = prefix.is_relative_to(root)
+        has_project = bool(editable_installs.sources(root, prefix))
+        if has_project and not is_inside and "PATH" in env:
+            entries = env["PATH"].split(os.pathsep)
+            env["PATH"] = os.pathsep.join(path for path in entries if Path(path).resolve() != prefix / "bin")
+        if variable == "VIRTUAL_ENV" or is_inside or has_project:
+            del env[variable]
+
+
+def _redirected(paths: str, root: Path, worktree: Path) -> str:
+    """Replace each absolute path inside the checkout with the corresponding path in the worktree."""
+
+    def redirect(entry: str) -> str:
+        if os.path.isabs(entry):
+            for path in (Path(os.path.normpath(entry)), Path(os.path.realpath(entry))):
+                if path.is_relative_to(root):
+                    return str(worktree / path.relative_to(root))
+        return entry
+
+    return os.pathsep.join(map(redirect, paths.split(os.pathsep)))

@@ -1,0 +1,151 @@
+"""Copy selected ignored files, such as `.env`, from the user's checkout to a worktree.
+
+`.worktreeinclude` and the `copy` setting select files with gitignore patterns. An ignored directory is
+searched only if a pattern names it, so `.env` neither scans `node_modules` nor copies files out of it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+import tempfile
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from pathlib import Path, PurePath
+from typing import Final
+
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.swarm.git.command import Git
+from tessera.swarm.git.worktree import Worktree
+
+FILE: Final = ".worktreeinclude"
+_NEVER_COPIED: Final = frozenset({".git", CONTROL_DIRECTORY})
+
+
+def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str], private: Collection[Path]) -> None:
+    """Copy the files that `.worktreeinclude` and `patterns` select, and make the worktree ignore them.
+
+    A file that the worktree tracks is never replaced, and an earlier copy only by a newer file. Paths that
+    start with one of the paths in `private` are never copied.
+    """
+    file = checkout.root / FILE
+    lines = os.fsdecode(file.read_bytes()).removeprefix("\ufeff").splitlines() if file.is_file() else []
+    if not (patterns := [*lines, *patterns]):
+        return
+    prefixes = tuple(map(str, private))
+    selected = _select(checkout, patterns, prefixes)
+    tracked = set(worktree.git.fields("ls-files", "-z")) if selected else set()
+    names = [name for name in selected if name not in tracked]
+    names.sort(key=lambda name: (checkout.root / name).is_symlink())  # a link needs its target first
+    # First, so that no crash and no change to `.gitignore` can lead to a commit with the user's secrets.
+    worktree.ignore(list(dict.fromkeys(selected[name] for name in names)))
+    for name in names:
+        with suppress(FileNotFoundError):  # the user deleted it meanwhile
+            if make_parents(worktree.path, name):
+                _copy_file(checkout.root, worktree, name, prefixes)
+
+
+def make_parents(worktree: Path, name: str) -> bool:
+    """Create the directories above a path in a worktree. Return False if a link or a file is in the way.
+
+    A branch can contain symbolic links to anywhere, so nothing may be written through one.
+    """
+    directory = worktree
+    for part in PurePath(name).parts[:-1]:
+        directory /= part
+        try:
+            if not stat.S_ISDIR(directory.lstat().st_mode):
+                return False
+        except FileNotFoundError:
+            directory.mkdir()
+    return True
+
+
+def _select(checkout: Checkout, patterns: list[str], private: tuple[str, ...]) -> dict[str, str]:
+    """Map each selected file to the entry, a file or a directory, through which the checkout ignores it."""
+    # Unlike `ls-files`, this lists a directory only if an ignore rule matches the directory itself.
+    status = checkout.git.fields(
+        *("status", "--porcelain", "-z", "--ignored=matching", "--untracked-files=normal"),
+        *("--no-renames", "--ignore-submodules"),
+        env={"GIT_OPTIONAL_LOCKS": "0"},  # never write the user's index
+    )
+    ignored = [line[3:] for line in status if line.startswith("!! ")]
+    named = {
+        part
+        for pattern in patterns
+        if not pattern.startswith(("#", "!"))
+        for part in pattern.split("/")[:-1]
+        if part != "**"
+    }
+    with tempfile.TemporaryDirectory() as scratch:
+        matcher = _Matcher(Path(scratch), patterns, checkout)
+        matching = set(matcher.filter(ignored))
+        candidates = {
+            name: entry
+            for entry in ignored
+            if entry in matching
+            or (entry.endswith("/") and any(fnmatchcase(PurePath(entry).name, part) for part in named))
+            for name in _files(checkout.root, entry.rstrip("/"), private)
+        }
+        return {name: candidates[name] for name in matcher.filter(candidates)}
+
+
+class _Matcher:
+    """Evaluates gitignore patterns in an empty repository, where no other ignore rules apply."""
+
+    def __init__(self, directory: Path, patterns: list[str], checkout: Checkout) -> None:
+        Git(None, directory, checkout.git.env).run("init", "--quiet", "--template=")
+        (directory / ".gitignore").write_bytes(os.fsencode("\n".join(patterns) + "\n"))
+        self._git = Git(directory / ".git", directory, checkout.git.env)
+
+    def filter(self, names: Collection[str]) -> list[str]:
+        """Return the paths that match. The path of a directory ends with a slash."""
+        found = self._git.fields(
+            *("-c", f"core.excludesFile={os.devnull}", "check-ignore", "--no-index", "-z", "--stdin"),
+            stdin=b"".join(os.fsencode(f"./{name}\0") for name in names),  # a leading colon would be syntax
+            exit_codes=(0, 1),
+        )
+        return [name.removeprefix("./") for name in found]
+
+
+def _files(root: Path, name: str, private: tuple[str, ...]) -> Iterator[str]:
+    """Yield the regular files and symbolic links at or below a path in the checkout."""
+    path = root / name
+    if _is_private(root, path, private):
+        return
+    if path.is_symlink() or path.is_file():
+        yield name
+    elif path.is_dir():
+        for child in os.listdir(path):
+            yield from _files(root, f"{name}/{child}", private)
+
+
+def _is_private(root: Path, path: Path, private: tuple[str, ...]) -> bool:
+    return str(path).startswith(private) or not _NEVER_COPIED.isdisjoint(path.parts[len(root.parts) :])
+
+
+def _copy_file(root: Path, worktree: Worktree, name: str, private: tuple[str, ...]) -> None:
+    """Copy a file or a link atomically, unless the worktree has a directory or a file as new at its path."""
+    source, destination = root / name, worktree.path / name
+    if os.path.lexists(destination):
+        existing, original = destination.lstat(), source.stat() if source.exists() else source.lstat()
+        if stat.S_ISDIR(existing.st_mode) or existing.st_mtime_ns >= original.st_mtime_ns:
+            return
+    partial = worktree.git_dir / "tessera-copy.partial"
+    partial.unlink(missing_ok=True)
+    link = None
+    if source.is_symlink():
+        target = link = Path(os.path.realpath(source))
+        if target.is_relative_to(root):  # point at the worktree's counterpart, or else copy the content
+            if _is_private(root, target, private):
+                return
+            counterpart = worktree.path / target.relative_to(root)
+            is_content = target.is_file() and not counterpart.exists()
+            link = None if is_content else Path(os.path.relpath(counterpart, destination.parent))
+    if link is None:
+        shutil.copy2(source, partial)
+    else:
+        partial.symlink_to(link)
+    partial.replace(destination)

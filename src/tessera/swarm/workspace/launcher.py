@@ -1,0 +1,175 @@
+"""Start processes in a worktree. Agents, checks, hooks and setup commands all start here."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import tempfile
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from types import MappingProxyType
+from typing import IO, Final
+
+from tessera.core.child_process import ChildProcess, Stream
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
+from tessera.core.terminal_text import strip_escapes
+from tessera.swarm.config import Workspace
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.workspace import caches, environment, ports, strays
+from tessera.worker import Stopped
+
+OUTPUT_BYTES_MAX: Final = 20_000  # only the end of a command's output is kept
+POLL_SECONDS: Final = 0.1
+SERVER_POLL_SECONDS: Final = 1.0
+NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
+
+
+def never() -> bool:
+    """Return False. This is the default for `should_stop`."""
+    return False
+
+
+@dataclass(frozen=True, slots=True)
+class CommandResult:
+    """How a command ended."""
+
+    code: int  # the negated signal number if a signal ended the command
+    output: str  # the end of stdout and stderr
+    timed_out: bool = False
+    servers: tuple[str, ...] = ()  # with `keep_children`, the identities of the processes left running
+
+    @property
+    def ok(self) -> bool:
+        """True if the command exited with code 0 within its time limit."""
+        return self.code == 0 and not self.timed_out
+
+
+class Launcher:
+    """Runs commands in one worktree, with the environment that the `[workspace]` section describes.
+
+    Every process is created by `start`, so a subclass can confine all of them by overriding that method.
+    """
+
+    def __init__(self, repository: Repository, settings: Workspace, worktree: Worktree) -> None:
+        self.worktree = worktree
+        self._repository = repository
+        self._settings = settings
+
+    def environment(self, extra: Mapping[str, str] = NO_VARIABLES) -> dict[str, str]:
+        """Return the complete environment for a command. The variables in `extra` override all others."""
+        path, settings = self.worktree.path, self._settings
+        env = environment.inherited(self._repository.root, path, has_setup=settings.setup is not None)
+        env |= strays.marks(path) | ports.environment(self.worktree)
+        env |= caches.environment(self._repository.clone.state, settings.caches)
+        for name, value in settings.env.items():
+            env[name] = environment.expand(value, {**env, **extra})
+        return {**env, **extra}
+
+    def start(
+        self,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] = NO_VARIABLES,
+        stdin: Stream = subprocess.DEVNULL,
+        stdout: Stream = None,
+        stderr: Stream = None,
+    ) -> ChildProcess:
+        """Start a process with the additional variables in `env`. Raise `OSError` if it cannot start."""
+        complete = self.environment(env)
+        program, *arguments = argv
+        search_path = os.pathsep.join(str(self.worktree.path / entry) for entry in os.get_exec_path(complete))
+        if os.sep not in program and shutil.which(program, path=search_path) is None:
+            program = shutil.which(program) or program  # an agent that is installed only in the checkout
+        return ChildProcess(
+            [program, *arguments],
+            env=complete,
+            cwd=self.worktree.path,
+            stdin=stdin,
+            stdout=stdout,
+            stderr=stderr,
+        )
+
+    def run(
+        self,
+        command: str | Sequence[str],
+        *,
+        env: Mapping[str, str] = NO_VARIABLES,
+        timeout: float,
+        should_stop: Callable[[], bool] = never,
+        keep_children: bool = False,
+        log: Path | None = None,
+    ) -> CommandResult:
+        """Run a command to its end, and then terminate the processes that it left running.
+
+        Other processes in the worktree, such as a live agent, are not affected.
+
+        Args:
+            command: A shell command, or a program with its arguments. A program that cannot start gets exit
+                code 126 or 127, as in a shell.
+            env: Additional environment variables.
+            timeout: The number of seconds after which the command is terminated.
+            should_stop: Polled while the command runs.
+            keep_children: Let the command's background processes run until the worktree is released or this
+                process exits.
+            log: A file that receives all output. Default: a temporary file.
+
+        Raises:
+            Stopped: `should_stop` returned True, and the command was terminated.
+            OSError: The output file cannot be created.
+        """
+        argv = ["/bin/sh", "-c", command] if isinstance(command, str) else command
+        scope = strays.SERVERS if keep_children else real_runtime().new_id("")
+        # A file, because a background process could keep a pipe open forever.
+        with log.open("w+b") if log else tempfile.TemporaryFile() as output, ExitStack() as cleanup:
+            try:
+                process = self.start(argv, env={**env, strays.SCOPE: scope}, stdout=output, stderr=output)
+            except OSError as error:
+                code = 127 if isinstance(error, FileNotFoundError) else 126
+                return CommandResult(code, f"cannot run {argv[0]}: {error}")
+            if not keep_children:
+                cleanup.callback(strays.end_scope, self.worktree.path, scope)
+            cleanup.callback(process.stop, strays.GRACE_SECONDS)
+            if not _wait(process, timeout, should_stop):
+                return CommandResult(process.stop(strays.GRACE_SECONDS), _tail(output), timed_out=True)
+            if not keep_children:
+                return CommandResult(process.reap(), _tail(output))
+            servers = {*strays.in_group(process.pid), *strays.in_scope(self.worktree.path, scope)}
+            threading.Thread(target=_reap_after_group, args=[process], daemon=True).start()
+            cleanup.pop_all()
+            return CommandResult(process.exit_code(), _tail(output), servers=tuple(servers))
+
+    def end_processes(self) -> None:
+        """Terminate all processes in the worktree, except the servers that the setup command started."""
+        strays.end_of_worktree(self.worktree.path)
+
+
+def _wait(process: ChildProcess, timeout: float, should_stop: Callable[[], bool]) -> bool:
+    """Wait for a process to exit. Return False on timeout, and raise `Stopped` if `should_stop` says so."""
+    runtime = real_runtime()
+    deadline_us = runtime.elapsed_us() + timeout * SECOND_US
+    while not process.wait(POLL_SECONDS):
+        if should_stop():
+            raise Stopped
+        if runtime.elapsed_us() >= deadline_us:
+            return False
+    return True
+
+
+def _reap_after_group(process: ChildProcess) -> None:
+    """Reap a process once its group is empty. Until then, the group is killed if this process exits."""
+    while members := strays.in_group(process.pid):
+        while any(map(strays.is_alive, members)):
+            real_runtime().sleep(SERVER_POLL_SECONDS)
+    process.reap()
+
+
+def _tail(output: IO[bytes]) -> str:
+    """Read the end of a file without moving the offset, which background processes may share."""
+    start = max(0, os.fstat(output.fileno()).st_size - OUTPUT_BYTES_MAX)
+    return strip_escapes(os.pread(output.fileno(), OUTPUT_BYTES_MAX, start).decode(errors="replace")).strip()

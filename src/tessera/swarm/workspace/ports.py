@@ -1,0 +1,110 @@
+"""Lease a block of TCP ports to each worktree, so that concurrent servers and tests do not collide.
+
+A lease is a file in the worktree's git directory, so it ends with the worktree even after a crash. A
+directory that all repositories share has a symbolic link to each lease.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+import zlib
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.core.atomic_write import atomic_write
+from tessera.core.file_lock import locked
+from tessera.swarm.git.state_directory import state_home
+from tessera.swarm.git.worktree import Worktree
+
+# Above the default ports of most servers, and below the ports that systems assign to outgoing connections.
+PORTS: Final = range(20_000, 32_768)
+_EPHEMERAL_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
+_LEASE: Final = "tessera-ports"
+_ADDRESSES: Final = (
+    (socket.AF_INET, "127.0.0.1"),
+    (socket.AF_INET6, "::1"),
+)
+
+
+def lease(worktree: Worktree, count: int) -> None:
+    """Lease `count` consecutive free ports, unless the worktree has them. Raise `OSError` on failure."""
+    if len(_read(worktree.git_dir / _LEASE)) == count:
+        return
+    release(worktree)
+    if count == 0:
+        return
+    directory = state_home() / "ports"
+    directory.mkdir(parents=True, exist_ok=True)
+    with locked(directory.with_suffix(".lock")):
+        block = _free_block(count, _leased(directory), seed=zlib.crc32(bytes(worktree.path)))
+        (directory / str(block.start)).symlink_to(worktree.git_dir / _LEASE)
+        with atomic_write(worktree.git_dir / _LEASE, sync=False) as file:
+            file.write(b"%d %d" % (block.start, block.stop))
+
+
+def release(worktree: Worktree) -> None:
+    """End a worktree's lease, if it has one."""
+    (worktree.git_dir / _LEASE).unlink(missing_ok=True)
+
+
+def environment(worktree: Worktree) -> dict[str, str]:
+    """Return `TESSERA_PORT_COUNT`, and each port as `TESSERA_PORT_0`, `TESSERA_PORT_1` and so on."""
+    block = _read(worktree.git_dir / _LEASE)
+    env = {f"TESSERA_PORT_{index}": str(port) for index, port in enumerate(block)}
+    return env | {"TESSERA_PORT_COUNT": str(len(block))}
+
+
+def _read(file: Path) -> range:
+    try:
+        start, stop = map(int, file.read_text().split())
+    except (OSError, ValueError):
+        return range(0)
+    return range(start, stop)
+
+
+def _leased(directory: Path) -> set[int]:
+    """Return all leased ports, and delete the links to leases that have ended."""
+    ports: set[int] = set()
+    for link in directory.iterdir():
+        if (block := _read(link)) and link.name == str(block.start):
+            ports.update(block)
+        else:
+            link.unlink()
+    return ports
+
+
+def _free_block(count: int, leased: set[int], seed: int) -> range:
+    """Return a block of ports that are neither leased nor in use.
+
+    The search starts at a place that depends on `seed`, because other users' leases are not visible.
+    """
+    usable = _usable_ports()
+    starts = range(usable.start, usable.stop - count + 1, count)
+    for index in range(len(starts)):
+        start = starts[(seed + index) % len(starts)]
+        block = range(start, start + count)
+        if leased.isdisjoint(block) and all(map(_is_free, block)):
+            return block
+    raise OSError(
+        f"no block of {count} ports between {usable.start} and {usable.stop - 1} is free:"
+        " lower `ports` in the [workspace] section"
+    )
+
+
+def _usable_ports() -> range:
+    """Return the part of `PORTS` below this system's ephemeral ports, or all if they leave too little."""
+    below = range(PORTS.start, min(PORTS.stop, _read(_EPHEMERAL_RANGE).start))
+    return below if len(below) >= len(PORTS) // 4 else PORTS
+
+
+def _is_free(port: int) -> bool:
+    for family, address in _ADDRESSES:
+        with suppress(OSError), socket.socket(family) as probe:  # the system may lack IPv6
+            try:
+                probe.bind((address, port))
+            except OSError as error:
+                if error.errno == errno.EADDRINUSE:
+                    return False
+    return True

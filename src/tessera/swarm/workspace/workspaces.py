@@ -1,0 +1,208 @@
+"""Prepare worktrees as the `[workspace]` section describes, and release what the preparation acquired.
+
+Progress is recorded in each worktree's git directory, so that any process can continue after a crash.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core.atomic_write import atomic_write
+from tessera.core.store_urls import DEFAULT_STORE
+from tessera.swarm.config import Workspace
+from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.state_directory import state_home
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.workspace import caches, included_files, ports, strays
+from tessera.swarm.workspace.launcher import NO_VARIABLES, CommandResult, Launcher, never
+
+ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
+_PREPARATION: Final = "tessera-preparation"  # exists from the start of setup until teardown has run
+_WORK: Final = "tessera-work-before-setup"  # exists while generated files are not yet marked
+# Teardown gets these variables as setup did. Others may hold secrets, so they are not written to disk.
+_RECORDED: Final = ("TESSERA_TASK_ID", "TESSERA_QUEUE", "TESSERA_KIND", "TESSERA_WORKER", "TESSERA_ATTEMPT")
+
+
+class SetupFailed(Exception):
+    """A worktree could not be prepared. The message names the step and its cause."""
+
+
+class _Preparation(msgspec.Struct, frozen=True):
+    """The record of a worktree's preparation."""
+
+    owner: str  # the identity of the process that ran setup
+    env: dict[str, str]
+    settings: str | None = None  # a digest of the settings; None until setup has succeeded
+    servers: tuple[str, ...] = ()  # the identities of the processes that setup left running
+
+
+class Workspaces:
+    """Prepares and releases the worktrees of one repository."""
+
+    def __init__(self, repository: Repository, settings: Workspace, say: Callable[[str], object]) -> None:
+        """`say` receives warnings for the user."""
+        self.settings = settings
+        self._repository = repository
+        self._say = say
+        self._digest = hashlib.sha256(msgspec.json.encode(settings)).hexdigest()
+
+    def launcher(self, worktree: Worktree) -> Launcher:
+        """Return the launcher for a worktree's commands."""
+        return Launcher(self._repository, self.settings, worktree)
+
+    def prepare(
+        self,
+        worktree: Worktree,
+        *,
+        env: Mapping[str, str] = NO_VARIABLES,
+        should_stop: Callable[[], bool] = never,
+        again: bool = False,
+    ) -> None:
+        """Lease ports, link caches, copy ignored files and run the setup command, with `env` added.
+
+        What this generates is kept out of commits. Uncommitted work that is already there is not.
+
+        A prepared worktree is left as it is, unless `again` is true, the settings have changed, or its
+        servers have stopped. Teardown runs before setup is repeated.
+
+        Raises:
+            SetupFailed: A step failed. Call `prepare` again, `release` or `remove`.
+            Stopped: `should_stop` returned True while the setup command ran.
+        """
+        previous = _read(worktree)
+        if previous is not None and not again and self._is_current(previous):
+            return
+        try:
+            self._tear_down(worktree)
+            ports.lease(worktree, self.settings.ports)
+            self._set_up(worktree, env, should_stop)
+        except (OSError, GitError) as error:
+            raise SetupFailed(f"cannot prepare the worktree {worktree.path}: {error}") from error
+
+    def release(self, worktree: Worktree) -> None:
+        """Run teardown if setup has run, terminate all processes, and free the ports. The worktree stays.
+
+        Problems are reported as warnings.
+        """
+        self.launcher(worktree).end_processes()
+        try:
+            self._tear_down(worktree)
+            ports.release(worktree)
+        except (OSError, GitError, GitKilled) as error:
+            self._say(f"could not clean up after the worktree {worktree.path}: {error}")
+
+    def remove(self, worktree: Worktree, message: str) -> None:
+        """Commit a worktree's remaining work with `message`, release the worktree, and delete it."""
+        self.launcher(worktree).end_processes()
+        _mark_generated(worktree)  # in case a crash interrupted setup
+        self._repository.worktrees.remove(worktree, message, lambda: self.release(worktree))
+
+    def _is_current(self, preparation: _Preparation) -> bool:
+        """Return True if setup succeeded with the current settings, and what it started is still there."""
+        if preparation.settings != self._digest:
+            return False
+        if preparation.servers:  # they end with their owner, so those of another process are not reliable
+            return preparation.owner == strays.owner() and all(map(strays.is_alive, preparation.servers))
+        # A teardown command suggests resources such as containers, which a restart may have stopped.
+        return self.settings.teardown is None or strays.is_alive(preparation.owner)
+
+    def _set_up(self, worktree: Worktree, env: Mapping[str, str], should_stop: Callable[[], bool]) -> None:
+        settings, repository = self.settings, self._repository
+        record = _Preparation(strays.owner(), {name: env[name] for name in _RECORDED if name in env})
+        worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
+        private = _private_paths(repository.root, env)
+        included_files.copy(repository.checkout, worktree, settings.copy, private)
+        if settings.setup is not None:
+            with _generating(worktree):
+                _write(worktree, record)
+                result = self.launcher(worktree).run(
+                    settings.setup,
+                    env=env,
+                    timeout=settings.timeout_seconds,
+                    should_stop=should_stop,
+                    keep_children=True,
+                )
+                record = msgspec.structs.replace(record, servers=result.servers)
+                _write(worktree, record)
+            if not result.ok:
+                raise SetupFailed(self._failure("setup", settings.setup, result))
+        _write(worktree, msgspec.structs.replace(record, settings=self._digest))
+
+    def _tear_down(self, worktree: Worktree) -> None:
+        """Run the teardown command and stop the servers, if setup has started since the last teardown."""
+        preparation, command = _read(worktree), self.settings.teardown
+        if preparation is None:
+            return
+        _write(worktree, msgspec.structs.replace(preparation, settings=None))
+        try:
+            if command is not None:
+                with _generating(worktree):
+                    result = self.launcher(worktree).run(
+                        command, env=preparation.env, timeout=self.settings.timeout_seconds
+                    )
+                if not result.ok:
+                    self._say(self._failure("teardown", command, result))
+        finally:
+            strays.end_scope(worktree.path, strays.SERVERS, also=preparation.servers)
+        (worktree.git_dir / _PREPARATION).unlink(missing_ok=True)
+
+    def _failure(self, setting: str, command: str, result: CommandResult) -> str:
+        """Describe the failure of the command in a setting."""
+        if result.timed_out:
+            cause = f"did not finish within {self.settings.timeout_seconds:g} s ([workspace] timeout_seconds)"
+        elif result.code < 0:
+            cause = f"was killed by signal {-result.code}"
+        else:
+            cause = f"failed with exit code {result.code}"
+        output = f":\n{result.output[-ERROR_CHARS_MAX:]}" if result.output else " and printed nothing"
+        return f"the {setting} command `{command}` {cause}{output}"
+
+
+@contextmanager
+def _generating(worktree: Worktree) -> Iterator[None]:
+    """Keep the files that the block creates or changes out of commits, even if the block is interrupted."""
+    worktree.repair_link()
+    if not (worktree.git_dir / _WORK).exists():
+        with atomic_write(worktree.git_dir / _WORK, sync=False) as file:
+            file.write(os.fsencode("\0".join(worktree.changed_files())))
+    try:
+        yield
+    finally:
+        _mark_generated(worktree)
+
+
+def _mark_generated(worktree: Worktree) -> None:
+    """Mark all changes since `_generating` began as generated. Do nothing if they are marked already."""
+    file = worktree.git_dir / _WORK
+    if file.exists():
+        worktree.repair_link()
+        worktree.mark_generated(keep=[name for name in os.fsdecode(file.read_bytes()).split("\0") if name])
+        file.unlink(missing_ok=True)
+
+
+def _private_paths(root: Path, env: Mapping[str, str]) -> list[Path]:
+    """Return the paths of the store, its key and the state directory, if they are in the checkout."""
+    values = (
+        source.get(name) for source in (env, os.environ) for name in ("TESSERA_STORE", "TESSERA_KEY_FILE")
+    )
+    paths = [root / DEFAULT_STORE, state_home(), *(Path(value).resolve() for value in values if value)]
+    return [path for path in paths if path.is_relative_to(root)]
+
+
+def _read(worktree: Worktree) -> _Preparation | None:
+    with suppress(OSError, msgspec.DecodeError):
+        return msgspec.json.decode((worktree.git_dir / _PREPARATION).read_bytes(), type=_Preparation)
+    return None
+
+
+def _write(worktree: Worktree, preparation: _Preparation) -> None:
+    with atomic_write(worktree.git_dir / _PREPARATION, sync=False) as file:
+        file.write(msgspec.json.encode(preparation))
