@@ -51,7 +51,7 @@ COMMANDS: Final[Headings] = {
         "instructions": ("handover.commands", "Set instructions for the workers of a queue."),
     },
     "Coding agents": {
-        "init": ("workers.swarm", "Create `swarm.toml` to configure this repository's agents."),
+        "init": ("workers.init", "Create `swarm.toml` to configure this repository's agents."),
         "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
         "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a live session or open a task's conversation."),

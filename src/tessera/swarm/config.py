@@ -154,9 +154,15 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
 def read(path: Path) -> Swarm:
     """Read a `swarm.toml`. Raise `InvalidRequest` if the file is missing or invalid."""
     try:
-        swarm = msgspec.convert(parse_toml(decoded(path.read_bytes())), Swarm)
+        return parse(path.read_bytes(), path)
     except FileNotFoundError:
         raise InvalidRequest(f"there is no {path.name} here: run `tessera init` to create one") from None
+
+
+def parse(content: bytes, path: Path) -> Swarm:
+    """Parse the contents of a `swarm.toml`. Raise `InvalidRequest`, naming `path`, if they are invalid."""
+    try:
+        swarm = msgspec.convert(parse_toml(decoded(content)), Swarm)
     except (msgspec.ValidationError, ValueError) as error:
         raise InvalidRequest(f"{path}: {error}") from None
     for queue in swarm.budgets:

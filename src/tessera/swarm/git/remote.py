@@ -23,6 +23,15 @@ FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 
 
+def is_configured(checkout: Checkout, name: str) -> bool:
+    """Return True for a remote's name and False for a URL or path. Raise `InvalidRequest` otherwise."""
+    if name in checkout.git.text("remote").split():
+        return True
+    if not {":", "/"} & set(name):
+        raise InvalidRequest(f"push: this repository has no remote {name!r}: see `git remote --verbose`")
+    return False
+
+
 class Remote:
     """A remote of the user's repository, given by name or by URL."""
 
@@ -32,9 +41,7 @@ class Remote:
         self._checkout = checkout
         self._clone = clone
         self._git = checkout.git
-        self._is_configured = name in self._git.text("remote").split()
-        if not (self._is_configured or {":", "/"} & set(name)):
-            raise InvalidRequest(f"push: this repository has no remote {name!r}: see `git remote --verbose`")
+        self._is_configured = is_configured(checkout, name)
         # A URL can contain a token, which must not appear in messages.
         self.label = name if self._is_configured else "the remote"
 

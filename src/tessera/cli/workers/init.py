@@ -1,0 +1,151 @@
+"""`tessera init`: create a `swarm.toml` that suits the repository."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from tessera.core.errors import InvalidRequest
+
+if TYPE_CHECKING:
+    from tessera.swarm.config import Swarm
+    from tessera.swarm.git.checkout import Checkout
+    from tessera.swarm.init.detection import Detected
+
+_DEFAULT_PROGRAMS: Final = ("claude", "codex", "opencode")
+
+
+@click.command()
+@click.option(
+    "--agent",
+    "agents",
+    multiple=True,
+    metavar="PROGRAM",
+    help="An agent program. Repeatable.  [default: each of claude, codex and opencode that is installed]",
+)
+@click.option(
+    "--model",
+    "models",
+    multiple=True,
+    metavar="[PROGRAM=]MODEL",
+    help="The agents' model. With several programs, specify the program too. Repeatable.",
+)
+@click.option(
+    "--count",
+    type=click.IntRange(1, 100),
+    default=2,
+    show_default=True,
+    metavar="N",
+    help="The number of agents of each program.",
+)
+@click.option("--live", is_flag=True, help="Run agents in terminals that you can attach to.")
+@click.option("--setup", metavar="COMMAND", help="Prepares each worktree; '' for none.  [default: detected]")
+@click.option("--check", metavar="COMMAND", help="Must pass before a branch lands.  [default: detected]")
+@click.option("--into", metavar="BRANCH", help="The branch that work lands in.  [default: the current one]")
+@click.option("--push", metavar="REMOTE", help="Follow this remote, and push each landing to it.")
+@click.option("--print", "print_only", is_flag=True, help="Print the file instead of writing it.")
+def init(
+    agents: tuple[str, ...],
+    models: tuple[str, ...],
+    count: int,
+    live: bool,
+    setup: str | None,
+    check: str | None,
+    into: str | None,
+    push: str | None,
+    print_only: bool,
+) -> None:
+    """Create `swarm.toml`, which configures the agents that work on this repository.
+
+    Detects how to install dependencies and run tests with uv, Poetry, pip, npm, pnpm, Yarn, Bun, Cargo, Go
+    and Make. An existing file is never overwritten. A repository without commits gets an empty first commit.
+
+    \b
+    Example:
+      tessera init
+      tessera init --agent claude --count 4 --check "make test"
+    """
+    from tessera.swarm import config
+    from tessera.swarm.git.checkout import Checkout
+    from tessera.swarm.git.remote import is_configured
+    from tessera.swarm.init import detection, template
+
+    checkout = Checkout(Path.cwd(), create_first_commit=not print_only)
+    path = checkout.root / config.FILE
+    if path.exists() and not print_only:
+        raise InvalidRequest(
+            f"{path} already exists: edit or remove it. `tessera init --print` shows what a new one would be"
+        )
+    if push is not None:
+        is_configured(checkout, push)  # raises InvalidRequest for an unknown remote
+    programs = _with_models(agents or _installed_programs(), models)
+    detected = detection.detect(checkout)
+    text = template.render(template.Choices(programs, count, live, setup, check, into, push), detected)
+    swarm = config.parse(text.encode(errors="surrogateescape"), path)
+    if print_only:
+        click.echo(text, nl=False)
+    else:
+        path.write_text(text, encoding="utf-8")
+        click.echo("\n".join([f"Created {path}", *_summary(swarm, detected)]))
+    for warning in _warnings(checkout, swarm, detected):
+        click.echo(f"warning: {warning}", err=True)
+    if not print_only:
+        click.echo("Next: write one task per line in TASKS.txt, and run `tessera up TASKS.txt`")
+
+
+def _installed_programs() -> list[str]:
+    if programs := [name for name in _DEFAULT_PROGRAMS if shutil.which(name)]:
+        return programs
+    raise InvalidRequest(
+        f"no agent program found: install one of {', '.join(_DEFAULT_PROGRAMS)}, or name another with --agent"
+    )
+
+
+def _with_models(programs: Sequence[str], models: Sequence[str]) -> dict[str, str | None]:
+    """Map each program to the model that a `--model` option selects for it, or to None."""
+    selected: dict[str, str | None] = dict.fromkeys(programs)
+    for option in models:
+        program, has_program, model = option.rpartition("=")
+        if not has_program and len(selected) == 1:
+            program = programs[0]
+        if program not in selected:
+            raise click.BadParameter(
+                f"specify which program uses it ({', '.join(selected)}), as in {programs[0]}={model}",
+                param_hint="--model",
+            )
+        selected[program] = model
+    return selected
+
+
+def _summary(swarm: Swarm, detected: Detected) -> Iterator[str]:
+    """Yield one line for each important setting."""
+    rows = {
+        "detected": ", ".join(f"{tool.name} ({tool.manifest})" for tool in detected.toolchains),
+        "agents": ", ".join(f"{block.count} x {block.runs}" for block in swarm.agents),
+        "setup": swarm.workspace.setup,
+        "copy": ", ".join(pattern.removeprefix("/") for pattern in swarm.workspace.copy),
+        "check": swarm.landing.check,
+    }
+    return (f"  {name + ':':10}{value}" for name, value in rows.items() if value)
+
+
+def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[str]:
+    """Yield the problems that the user should fix before running `tessera up`."""
+    commands = f"{swarm.workspace.setup} {swarm.landing.check}".split()
+    tools = [tool.program for tool in detected.toolchains if tool.program in commands]
+    for program in dict.fromkeys([*(block.runs.split()[0] for block in swarm.agents), *tools]):
+        if not shutil.which(program):
+            yield f"{program} is not installed, or not in the PATH"
+    for name in dict.fromkeys(detected.uncommitted):
+        yield f"{name} is not committed, so agents will not see it: commit it first"
+    if not swarm.landing.check:
+        yield "no tests found, so branches will land unchecked: set `check` in the [landing] section"
+    if swarm.landing.into is None:
+        try:
+            checkout.current_branch()
+        except InvalidRequest as error:
+            yield str(error)

@@ -1,0 +1,55 @@
+"""Detect Cargo, Go and Make."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+import shlex
+
+from tessera.swarm.init.toolchain import Directory, Toolchain
+
+
+def cargo(directory: Directory) -> Toolchain | None:
+    """Return the directory's Rust toolchain, or None if it has no `Cargo.toml`."""
+    if "Cargo.toml" not in directory.files:
+        return None
+    is_workspace = "workspace" in directory.toml("Cargo.toml")
+    return Toolchain(
+        name="Cargo workspace" if is_workspace else "Cargo",
+        program="cargo",
+        manifest="Cargo.toml",
+        setup=("cargo fetch",),
+        check=("cargo test --workspace" if is_workspace else "cargo test",),
+        test_commands=("cargo test", "cargo build", "cargo check"),
+        # Cargo compares modification times, so a shared directory could supply another worktree's build.
+        env={"CARGO_TARGET_DIR": f"{directory.in_worktree}/target"},
+    )
+
+
+def go(directory: Directory) -> Toolchain | None:
+    """Return the directory's Go toolchain, or None if it has neither `go.work` nor `go.mod`."""
+    manifest = directory.first("go.work", "go.mod")
+    if manifest is None:
+        return None
+    modules = ["."]
+    if manifest == "go.work":  # `./...` does not match the packages of other modules
+        directives = re.findall(r"^use\s*(\([^)]*|.*)", re.sub("//.*", "", directory.text(manifest)), re.M)
+        modules = re.findall(r'[^\s("]+', " ".join(directives)) or modules
+    packages = ["./" + posixpath.normpath(f"{module}/...") for module in modules]
+    return Toolchain(
+        name="Go workspace" if manifest == "go.work" else "Go",
+        program="go",
+        manifest=manifest,
+        setup=() if "vendor/modules.txt" in directory.files else ("go mod download",),
+        check=(shlex.join(["go", "test", *packages]),),
+        test_commands=("go test", "go build", "go vet"),
+    )
+
+
+def make(directory: Directory, target: str) -> Toolchain | None:
+    """Return a toolchain whose check is `make TARGET`, or None if no Makefile has that target."""
+    manifest = directory.first("GNUmakefile", "makefile", "Makefile")
+    rule = rf"^([^\s:=#]+ +)*{target}( +[^\s:=#]+)* *:(?!:*=)"
+    if manifest is None or not re.search(rule, directory.text(manifest), re.MULTILINE):
+        return None
+    return Toolchain("Make", "make", manifest, check=(f"make {target}",))

@@ -1,0 +1,132 @@
+"""Combine the toolchains of a checkout into one setup command, one check and one environment."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+import shlex
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.swarm.git import submodules
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.init import build_tools, javascript, python
+from tessera.swarm.init.toolchain import Directory, Toolchain
+
+_DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
+_SUBMODULES: Final = Toolchain(
+    "git submodules", "git", submodules.FILE, setup=("git submodule update --init --recursive",)
+)
+_NOT_PROJECTS: Final = re.compile(r"\..*|docs?|examples?|samples?|bench(marks?)?|tests?|vendor|third.party")
+_MANIFESTS: Final = ("package.json", "pyproject.toml", "requirements.txt", "Cargo.toml", "go.mod")
+_LOCAL_FILES: Final = (".env*", ".npmrc", ".claude/settings.local.json", "CLAUDE.local.md")
+
+
+class Detected(Struct, frozen=True):
+    """The settings that suit a checkout."""
+
+    toolchains: tuple[Toolchain, ...]
+    setup: str | None
+    check: str | None
+    test_commands: tuple[str, ...]  # ways to run tests other than the check
+    env: dict[str, str]
+    copy: tuple[str, ...]  # patterns of ignored files
+    uncommitted: tuple[str, ...]  # manifests that agents' worktrees would lack
+    remote: str | None
+    signs: bool
+
+
+def detect(checkout: Checkout) -> Detected:
+    """Detect how the checkout's project is installed and tested. This runs none of the project's code."""
+    git = checkout.git
+    root = Directory(
+        checkout.root,
+        "${TESSERA_WORKTREE}",
+        files=set(git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")),
+        committed=set(git.fields("ls-tree", "-r", "-z", "--name-only", "HEAD")),
+    )
+    toolchains = _toolchains(root)
+    path = [directory for toolchain in toolchains for directory in toolchain.path]
+    env = {"PATH": ":".join([*path, "${PATH}"])} if path else {}
+    for toolchain in toolchains:
+        env |= {name: value for name, value in toolchain.env.items() if name not in env}
+    return Detected(
+        toolchains=tuple(toolchains),
+        setup=_in_sequence(command for toolchain in toolchains for command in toolchain.setup),
+        check=_in_sequence(command for toolchain in toolchains for command in toolchain.check),
+        test_commands=tuple(command for toolchain in toolchains for command in toolchain.test_commands),
+        env=env,
+        copy=_local_files(checkout, root),
+        uncommitted=tuple(tool.manifest for tool in toolchains if tool.manifest not in root.committed),
+        remote=_remote(checkout),
+        signs=git.is_enabled("commit.gpgSign"),
+    )
+
+
+def _toolchains(root: Directory) -> list[Toolchain]:
+    """Return the toolchains in the order in which their commands run."""
+    found = _toolchains_in(root)
+    if not found:  # search for projects such as backend/ and frontend/
+        names = {name.partition("/")[0] for name in root.files if name.partition("/")[2] in _MANIFESTS}
+        found = [
+            _moved_to(name, toolchain)
+            for name in sorted(names)
+            if not _NOT_PROJECTS.fullmatch(name)
+            for toolchain in _toolchains_in(root.subdirectory(name))
+        ]
+    has_check = any(toolchain.check for toolchain in found)
+    if make := build_tools.make(root, "test") or (None if has_check else build_tools.make(root, "check")):
+        found = [*(replace(toolchain, check=()) for toolchain in found), make]  # it runs their tests
+    return [_SUBMODULES, *found] if submodules.FILE in root.files else found
+
+
+def _toolchains_in(directory: Directory) -> list[Toolchain]:
+    return [toolchain for detector in _DETECTORS if (toolchain := detector(directory))]
+
+
+def _moved_to(directory: str, toolchain: Toolchain) -> Toolchain:
+    """Adapt a subdirectory's toolchain so that its commands can start in the root."""
+
+    def wrapped(commands: Sequence[str]) -> tuple[str, ...]:
+        return (f"(cd {shlex.quote(directory)} && {_in_sequence(commands)})",) if commands else ()
+
+    return replace(
+        toolchain,
+        manifest=f"{directory}/{toolchain.manifest}",
+        setup=wrapped(toolchain.setup),
+        check=wrapped(toolchain.check),
+    )
+
+
+def _in_sequence(commands: Iterable[str]) -> str | None:
+    return " && ".join(commands) or None
+
+
+def _local_files(checkout: Checkout, root: Directory) -> tuple[str, ...]:
+    """Return patterns for the ignored settings files in the root and beside manifests.
+
+    Files for production are skipped, because tests should not need them and agents could read them.
+    """
+    directories = {"", *(head for head, name in map(posixpath.split, root.files) if name in _MANIFESTS)}
+    candidates = sorted(
+        file.relative_to(root.path)
+        for directory in directories
+        for pattern in _LOCAL_FILES
+        for file in (root.path / directory).glob(pattern)
+        if file.is_file() and "prod" not in file.name and not file.parent.is_symlink()
+    )
+    names = b"".join(os.fsencode(f"./{name}\0") for name in candidates)
+    ignored = checkout.git.fields("check-ignore", "-z", "--stdin", stdin=names, exit_codes=(0, 1))
+    return tuple(re.sub(r"[][*?\\]", r"\\\g<0>", name.removeprefix(".")) for name in ignored)
+
+
+def _remote(checkout: Checkout) -> str | None:
+    """Return the remote that the current branch tracks, or else `origin`, or else the first remote."""
+    remotes = checkout.git.text("remote").split()
+    tracked = checkout.git.text("for-each-ref", "--format=%(HEAD)%(upstream:remotename)", "refs/heads/")
+    preferred = [line[1:] for line in tracked.splitlines() if line.startswith("*")]
+    return next((name for name in (*preferred, "origin", *remotes) if name in remotes), None)

@@ -1,0 +1,166 @@
+"""Detect JavaScript projects and workspaces: npm, pnpm, Yarn (classic and Berry) and Bun."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+import shlex
+from fnmatch import fnmatchcase
+from typing import Any, Final, NamedTuple
+
+from tessera.swarm.init.toolchain import Directory, Toolchain, table
+
+_MANIFEST: Final = "package.json"
+_PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"
+_PLACEHOLDER: Final = "no test specified"  # in the test script that `npm init` writes
+
+
+class _Manager(NamedTuple):
+    name: str
+    program: str
+    lock_files: tuple[str, ...]
+    install_locked: str
+    install_unlocked: str
+    test_member: str  # runs the tests of one package of a workspace
+    test_members: str | None = None  # runs the tests of every package that has some
+
+
+_NPM: Final = _Manager(
+    "npm",
+    "npm",
+    ("package-lock.json", "npm-shrinkwrap.json"),
+    "npm ci --no-audit --no-fund",
+    "npm install --no-package-lock --no-audit --no-fund",
+    "npm test --workspace {path}",
+    "npm test --workspaces --if-present",
+)
+_PNPM: Final = _Manager(
+    "pnpm",
+    "pnpm",
+    ("pnpm-lock.yaml",),
+    "pnpm install --frozen-lockfile",
+    "pnpm install --no-lockfile",
+    "pnpm --dir {path} test",
+    "pnpm --recursive --if-present test",
+)
+_YARN: Final = _Manager(
+    "Yarn classic",
+    "yarn",
+    ("yarn.lock",),
+    "yarn install --frozen-lockfile",
+    "yarn install --no-lockfile",
+    "yarn --cwd {path} test",
+)
+_BERRY: Final = _YARN._replace(
+    name="Yarn Berry",
+    install_locked="yarn install --immutable",
+    install_unlocked="yarn install --no-immutable",
+)
+_BUN: Final = _Manager(
+    "Bun",
+    "bun",
+    ("bun.lock", "bun.lockb"),
+    "bun install --frozen-lockfile",
+    "bun install --no-save",
+    "bun run --cwd {path} test",
+)
+_MANAGERS: Final = (_PNPM, _YARN, _BUN, _NPM)  # npm is last, because its lock file is often there by mistake
+
+
+def detect(directory: Directory) -> Toolchain | None:
+    """Return the directory's JavaScript toolchain, or None if it has no `package.json`."""
+    if _MANIFEST not in directory.files:
+        return None
+    package = directory.json(_MANIFEST)
+    manager, members = _manager(directory, package), _members(directory, package)
+    is_locked = any(name in directory.committed for name in manager.lock_files)
+    run = f"{manager.program} run"
+    test = f"{run} test" if manager is _BUN else f"{manager.program} test"  # `bun test` ignores the script
+    check = [test] if _has_tests(package) else _member_tests(manager, members)
+    if check and _needs_build(directory, package, members):
+        check.insert(0, f"{run} build")
+    return Toolchain(
+        name=f"{manager.name} workspace" if members else manager.name,
+        program=manager.program,
+        manifest=_MANIFEST,
+        setup=(manager.install_locked if is_locked else manager.install_unlocked,),
+        check=tuple(check),
+        test_commands=(test, f"{run} test") if check else (),
+        path=(f"{directory.in_worktree}/node_modules/.bin",),
+    )
+
+
+def _manager(directory: Directory, package: dict[str, Any]) -> _Manager:
+    """Identify the package manager by `packageManager`, by a lock file, or by its configuration file."""
+    program, _, version = str(package.get("packageManager", "")).partition("@")
+    locks = [(manager, name) for manager in _MANAGERS for name in manager.lock_files]
+    candidates = [
+        *(manager for manager in _MANAGERS if manager.program == program),
+        *(manager for manager, name in locks if name in directory.committed),
+        *([_PNPM] if _PNPM_WORKSPACE in directory.files else []),
+        *([_YARN] if ".yarnrc.yml" in directory.files else []),
+        *(manager for manager, name in locks if (directory.path / name).exists()),
+        _NPM,
+    ]
+    if candidates[0] is not _YARN:
+        return candidates[0]
+    if program == "yarn":
+        return _YARN if version.startswith("1.") else _BERRY
+    is_berry = ".yarnrc.yml" in directory.files or "\n__metadata:" in directory.text("yarn.lock")
+    return _BERRY if is_berry else _YARN
+
+
+def _members(directory: Directory, package: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    """Map the directory of each package in the workspace to its `package.json`."""
+    declared = table(package, "workspaces").get("packages", package.get("workspaces"))
+    patterns = list(map(str, declared)) if isinstance(declared, list) else []
+    if section := re.search(r"^packages:(.*(\n[-\s#].*)*)", directory.text(_PNPM_WORKSPACE), re.MULTILINE):
+        patterns += re.findall(r"[!\w.*@][^\s,'\"\]]*", re.sub("#.*", "", section[1]))
+    excluded = [pattern[1:] for pattern in patterns if pattern.startswith("!")]
+    paths = sorted(posixpath.dirname(name) for name in directory.files if name.endswith(f"/{_MANIFEST}"))
+    return {
+        path: directory.json(f"{path}/{_MANIFEST}")
+        for path in paths
+        if _matches(path, patterns) and not _matches(path, excluded)
+    }
+
+
+def _matches(path: str, patterns: list[str]) -> bool:
+    """Return True if a path matches one of the patterns. Only `**` matches several directories."""
+    return any(
+        fnmatchcase(path, pattern) and ("**" in pattern or path.count("/") == pattern.count("/"))
+        for pattern in map(posixpath.normpath, patterns)
+    )
+
+
+def _has_tests(package: dict[str, Any]) -> bool:
+    script = table(package, "scripts").get("test")
+    return bool(script) and _PLACEHOLDER not in str(script)
+
+
+def _member_tests(manager: _Manager, members: dict[str, dict[str, Any]]) -> list[str]:
+    """Return the commands that run the tests of a workspace's packages, skipping placeholder scripts."""
+    tested = [path for path, package in members.items() if _has_tests(package)]
+    with_script = [path for path, package in members.items() if table(package, "scripts").get("test")]
+    if tested and tested == with_script and manager.test_members:
+        return [manager.test_members]
+    return [manager.test_member.format(path=shlex.quote(path)) for path in tested]
+
+
+def _needs_build(directory: Directory, package: dict[str, Any], members: dict[str, dict[str, Any]]) -> bool:
+    """Return True if packages import each other's build output, and the test script does not build it."""
+    scripts = table(package, "scripts")
+    if "build" not in scripts or any("build" in str(scripts.get(name)) for name in ("pretest", "test")):
+        return False
+    imported = {
+        name
+        for member in members.values()
+        for kind in ("dependencies", "devDependencies")
+        for name in table(member, kind)
+    }
+    entry_points = (
+        posixpath.normpath(f"{path}/{member['main']}")
+        for path, member in members.items()
+        if "main" in member and str(member.get("name")) in imported
+    )
+    return any(not directory.first(entry, f"{entry}.js", f"{entry}/index.js") for entry in entry_points)

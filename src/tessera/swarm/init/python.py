@@ -1,0 +1,182 @@
+"""Detect Python projects. With uv, Poetry and pip alike, each worktree gets its own `.venv`."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.swarm.init.toolchain import Directory, Toolchain, table
+
+_PYPROJECT: Final = "pyproject.toml"
+_PYTHON: Final = ".venv/bin/python"
+_PIP: Final = f"{_PYTHON} -m pip install --quiet"
+_PYTEST: Final = re.compile(r"\bpytest\b")
+_TEST_FILE: Final = re.compile(r"(^|/)(test_[^/]*|[^/]*_test|tests)\.py$")
+_TEST_SET: Final = re.compile(r"tests?|testing")
+_DEV_SET: Final = re.compile(r"dev|develop|development")
+_REQUIREMENTS: Final = re.compile(r"requirements[-_/]([\w-]+)\.txt|([\w-]+)[-_/]requirements\.txt")
+# An extra of `setup.py` ("test": […]) or of `setup.cfg` (test = …), with its requirements.
+_SETUPTOOLS_EXTRA: Final = re.compile(r"""["'](\w+)["']\s*:\s*(\[[^]]*)|^(\w+) *=(.*(?:\n[ \t]+.*)*)""", re.M)
+
+
+def detect(directory: Directory) -> Toolchain | None:
+    """Return the directory's Python toolchain, or None if it is not a Python project."""
+    runner = _test_runner(directory)
+    found = _uv(directory) or _poetry(directory) or _pip(directory)
+    if found is None:
+        return _without_manifest(directory, runner)
+    toolchain, has_pytest = found
+    if runner and runner.startswith("-m pytest") and not has_pytest:
+        install = "uv pip install --quiet --python .venv" if toolchain.name == "uv" else _PIP
+        toolchain = replace(toolchain, setup=(*toolchain.setup, f"{install} pytest"))
+    venv = f"{directory.in_worktree}/.venv"
+    return replace(
+        toolchain,
+        check=(f"{_PYTHON} {runner}",) if runner else (),
+        test_commands=_test_commands(runner, toolchain.program) if runner else (),
+        path=(f"{venv}/bin",),
+        env={"VIRTUAL_ENV": venv, **toolchain.env},  # replaces an environment that the user has activated
+    )
+
+
+def _uv(directory: Directory) -> tuple[Toolchain, bool] | None:
+    """Return the uv toolchain and whether its setup installs pytest, or None if uv is not used."""
+    pyproject = directory.toml(_PYPROJECT)
+    settings = table(pyproject, "tool", "uv")
+    is_used = (directory.path / "uv.lock").exists() or (settings and "poetry.lock" not in directory.files)
+    if _PYPROJECT not in directory.files or not is_used:
+        return None
+    groups, extras = _groups(directory), _extras(directory)
+    defaults = settings.get("default-groups", ["dev"])
+    defaults = defaults if isinstance(defaults, list) else list(groups)  # "all"
+    test_groups, test_extras = _for_tests(groups), _for_tests(extras)
+    words = ["uv", "sync"]
+    words += ["--frozen"] if "uv.lock" in directory.committed else []
+    words += ["--all-packages"] if "workspace" in settings else []
+    words += [f"--group={name}" for name in test_groups if name not in defaults]
+    words += [f"--extra={name}" for name in test_extras]
+    env = {"UV_PROJECT_ENVIRONMENT": ".venv"}
+    installed = [groups.get(str(name)) for name in defaults], test_groups, test_extras
+    has_pytest = _has_pytest(installed, settings.get("dev-dependencies"), _dependencies(directory))
+    return Toolchain("uv", "uv", _PYPROJECT, (shlex.join(words),), env=env), has_pytest
+
+
+def _poetry(directory: Directory) -> tuple[Toolchain, bool] | None:
+    """Return the Poetry toolchain and whether its setup installs pytest, or None if Poetry is not used."""
+    settings = table(directory.toml(_PYPROJECT), "tool", "poetry")
+    if _PYPROJECT not in directory.files or not (settings or "poetry.lock" in directory.files):
+        return None
+    groups = _groups(directory) | table(settings, "group")
+    optional = [name for name in groups if table(settings, "group", name).get("optional")]
+    test_groups, test_extras = _for_tests(groups), _for_tests(_extras(directory) | table(settings, "extras"))
+    # Poetry installs into an active environment, and fails if that does not exist yet.
+    words = ["env", "-u", "VIRTUAL_ENV", "-u", "CONDA_PREFIX", "poetry", "install", "--no-interaction"]
+    words += [f"--with={name}" for name in test_groups if name in optional]
+    words += [f"--extras={name}" for name in test_extras]
+    env = {"POETRY_VIRTUALENVS_CREATE": "true", "POETRY_VIRTUALENVS_IN_PROJECT": "true"}
+    installed = [groups[name] for name in groups if name not in optional], test_groups, test_extras
+    has_pytest = _has_pytest(installed, settings.get("dev-dependencies"), _dependencies(directory))
+    return Toolchain("Poetry", "poetry", _PYPROJECT, (shlex.join(words),), env=env), has_pytest
+
+
+def _pip(directory: Directory) -> tuple[Toolchain, bool] | None:
+    """Return the pip toolchain and whether its setup installs pytest, or None if nothing is installable."""
+    has_metadata = {"project", "build-system"} & directory.toml(_PYPROJECT).keys()
+    package = _PYPROJECT if has_metadata else directory.first("setup.py")
+    groups, extras = _for_tests(_groups(directory)), _for_tests(_extras(directory))
+    requirements = _requirements_files(directory)
+    manifest = package or next(iter(requirements), _PYPROJECT if groups else None)
+    if manifest is None:
+        return None
+    words = ["-e", f".[{','.join(extras)}]" if extras else "."] if package else []
+    words += [word for name in requirements for word in ("-r", name)]
+    words += [f"--group={name}" for name in groups]
+    upgrade = [f"{_PIP} 'pip>=25.1'"] if groups else []  # the first version with `--group`
+    setup = ("python3 -m venv .venv", *upgrade, f"{_PIP} {shlex.join(words)}")
+    has_pytest = _has_pytest(groups, extras, _dependencies(directory), *map(directory.text, requirements))
+    return Toolchain("pip", "python3", manifest, setup), has_pytest
+
+
+def _without_manifest(directory: Directory, runner: str | None) -> Toolchain | None:
+    """Return a toolchain that runs the tests with the installed Python, or None if there are no tests."""
+    tests = [name for name in _test_files(directory) if name.startswith(("tests/", "test_"))]
+    if not runner or not tests:
+        return None
+    commands = _test_commands(runner, "python3")
+    return Toolchain("Python", "python3", tests[0], check=(f"python3 {runner}",), test_commands=commands)
+
+
+def _test_runner(directory: Directory) -> str | None:
+    """Return the arguments with which Python runs the tests, or None if there are no tests."""
+    tests = _test_files(directory)
+    configuration = [_PYPROJECT, "setup.py", "setup.cfg", "tox.ini", *_requirements_files(directory)]
+    uses_pytest = _has_pytest(*map(directory.text, configuration)) or directory.first(
+        "pytest.ini", "conftest.py", "tests/conftest.py"
+    )
+    if not tests:
+        has_others = any(re.fullmatch(r"tests?/.*\.py", name) for name in directory.files)
+        return "-m pytest -q" if uses_pytest and has_others else None
+    if not uses_pytest and "manage.py" in directory.files:
+        return "manage.py test"
+    if not uses_pytest and all("unittest" in directory.text(name) for name in tests):
+        for start in ("", "tests/", "test/"):  # discovery skips subdirectories that are not packages
+            if all(re.fullmatch(rf"{start}test\w*\.py", name) for name in tests):
+                is_package = not start or f"{start}__init__.py" in directory.files
+                return "-m unittest" if is_package else f"-m unittest discover -s {start.rstrip('/')}"
+    return "-m pytest -q"
+
+
+def _test_files(directory: Directory) -> list[str]:
+    return sorted(filter(_TEST_FILE.search, directory.files))
+
+
+def _test_commands(runner: str, program: str) -> tuple[str, ...]:
+    """Return the usual spellings of a test runner's command, without arguments."""
+    arguments = " ".join(runner.split()[:2])
+    commands = [f"{python} {arguments}" for python in ("python", "python3")]
+    short = "pytest" if arguments == "-m pytest" else commands[0]
+    return (short, *commands, *([f"{program} run {short}"] if program in ("uv", "poetry") else []))
+
+
+def _for_tests(sets: Mapping[str, object]) -> dict[str, object]:
+    """Select the extras, dependency groups or requirements files that the tests need."""
+    for pattern in (_TEST_SET, _DEV_SET):
+        if selected := {name: sets[name] for name in sets if pattern.fullmatch(name)}:
+            return selected
+    return next(({name: sets[name]} for name in sets if _has_pytest(sets[name])), {})
+
+
+def _has_pytest(*declarations: object) -> bool:
+    return any(_PYTEST.search(str(declaration).replace("\\n", " ")) for declaration in declarations)
+
+
+def _dependencies(directory: Directory) -> object:
+    return table(directory.toml(_PYPROJECT), "project").get("dependencies")
+
+
+def _groups(directory: Directory) -> dict[str, object]:
+    return table(directory.toml(_PYPROJECT), "dependency-groups")
+
+
+def _extras(directory: Directory) -> dict[str, object]:
+    """Return the extras that `pyproject.toml`, `setup.py` or `setup.cfg` declares."""
+    extras = table(directory.toml(_PYPROJECT), "project", "optional-dependencies")
+    for name in ("setup.py", "setup.cfg"):
+        for match in _SETUPTOOLS_EXTRA.finditer(directory.text(name).partition("extras_require")[2]):
+            extra = match[1] or match[3]
+            if _TEST_SET.fullmatch(extra) or _DEV_SET.fullmatch(extra):
+                extras.setdefault(extra, match[2] or match[4])
+    return extras
+
+
+def _requirements_files(directory: Directory) -> list[str]:
+    """Return `requirements.txt` and the requirements files that the tests need."""
+    matches = filter(None, map(_REQUIREMENTS.fullmatch, sorted(directory.files)))
+    files = {match[1] or match[2]: match[0] for match in matches}
+    selected = _for_tests({purpose: directory.text(name) for purpose, name in files.items()})
+    main = directory.first("requirements.txt", "requirements/base.txt")
+    return list(dict.fromkeys([*([main] if main else []), *(files[purpose] for purpose in selected)]))

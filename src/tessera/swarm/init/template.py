@@ -1,0 +1,125 @@
+"""Write the text of a new `swarm.toml`, with comments on the settings that people change most."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.swarm.config import DEFAULT_QUEUE
+from tessera.swarm.init.detection import Detected
+
+_WIDTH: Final = 100
+_COMMENT_COLUMN: Final = 28
+_HEADER: Final = """\
+# The agents that `tessera up` starts, and how their work lands.
+# program: claude, codex, opencode, gemini, or any command that speaks the Agent Client Protocol.
+# allow:   actions that need no approval, in addition to reading files and editing the worktree.
+# Other settings for agents: model, prompt, task_usd, live, queues, fallback.
+"""
+_BUDGET: Final = f"""\
+[budgets.{DEFAULT_QUEUE}]
+# day_usd = 50.0            # ask before spending more in one day
+"""
+
+
+class Choices(Struct, frozen=True):
+    """The options of `tessera init`. They take precedence over detected settings."""
+
+    programs: Mapping[str, str | None]  # the model of each program
+    count: int = 2
+    live: bool = False
+    setup: str | None = None  # an empty string means no setup
+    check: str | None = None
+    into: str | None = None
+    push: str | None = None
+
+
+def render(choices: Choices, detected: Detected) -> str:
+    """Return the contents of `swarm.toml`."""
+    allow = _allow_rules(choices.check or detected.check, detected.test_commands)
+    agents = [
+        _section(
+            "[[agents]]",
+            _setting("program", program),
+            _setting("model", model),
+            _setting("count", choices.count),
+            _setting("live", choices.live or None),
+            _setting("allow", allow),
+        )
+        for program, model in choices.programs.items()
+    ]
+    workspace = _workspace(choices, detected)
+    return "\n".join([_HEADER, *agents, workspace, _landing(choices, detected), _BUDGET])
+
+
+def _workspace(choices: Choices, detected: Detected) -> str:
+    setup = detected.setup if choices.setup is None else choices.setup.strip() or None
+    return _section(
+        "[workspace]",
+        "# Prepares each new worktree, for an agent or for the check.",
+        _setting("setup", setup, example="make install"),
+        _setting("copy", detected.copy or None, "ignored files to copy from your checkout", example=[".env"]),
+        *(_setting(f"env.{name}", value) for name, value in detected.env.items()),
+    )
+
+
+def _landing(choices: Choices, detected: Detected) -> str:
+    is_detected = detected.check and not choices.check
+    return _section(
+        "[landing]",
+        "# Must pass on the merged result before a branch lands.",
+        _setting("check", choices.check or detected.check, example="make test"),
+        _setting(
+            "preflight", "require" if is_detected else None, "start no agent if the check already fails"
+        ),
+        _setting("timeout_seconds", 1_800, "for one run of the check"),
+        _setting("into", choices.into, "the branch that work lands in"),
+        _setting("strategy", "squash", 'one commit per task; or "merge" or "rebase"'),
+        _setting("hooks", True, "run the repository's commit hooks"),
+        _setting("sign", detected.signs or None, "sign the commits that land"),
+        _setting("max_file_mb", 10, "reject larger files"),
+        _setting("push", choices.push, "follow this remote and push each landing", example=detected.remote),
+    )
+
+
+def _allow_rules(check: str | None, test_commands: Sequence[str]) -> list[str]:
+    """Return rules that allow the check, its parts and the other test commands, also with arguments."""
+    parts = [part.strip() for part in (check or "").split(" && ")]
+    if any(re.search(r"""[;&|<>`$'"()\n]""", part) for part in parts):
+        parts = []  # splitting at `&&` is only safe for plain commands
+    commands = list(dict.fromkeys(filter(None, [*parts, *test_commands])))
+    needed = [name for name in commands if not any(name.startswith(f"{other} ") for other in commands)]
+    patterns = [pattern for name in needed for pattern in (name, re.sub(r"[*?[]", r"[\g<0>]", name) + " *")]
+    return [f"execute {pattern}" for pattern in [*([check] if check and len(parts) != 1 else []), *patterns]]
+
+
+def _section(*lines: str | None) -> str:
+    return "".join(f"{line}\n" for line in lines if line)
+
+
+def _setting(name: str, value: object, comment: str = "", *, example: object = None) -> str | None:
+    """Format a setting. Without a value, return its example as a comment, or None if it has no example."""
+    if value is None:
+        return None if example is None else _with_comment(f"# {name} = {_toml(example)}", comment)
+    line = f"{name} = {_toml(value)}"
+    if len(line) > _WIDTH and isinstance(value, list | tuple):
+        rows = [""]
+        for item in map(_toml, value):
+            if rows[-1] and len(rows[-1]) + len(item) + 3 > _WIDTH:
+                rows.append("")
+            rows[-1] += f" {item},"
+        line = "\n ".join([f"{name} = [", *rows]) + "\n]"
+    return _with_comment(line, comment)
+
+
+def _with_comment(line: str, comment: str) -> str:
+    return f"{line + '  ':{_COMMENT_COLUMN}}# {comment}" if comment else line
+
+
+def _toml(value: object) -> str:
+    """Format a string, number, boolean or list. TOML differs from JSON in how it escapes some characters."""
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -1,0 +1,80 @@
+"""The input and the result of a detector: a directory's files, and the commands that its tools need."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct
+
+from tessera.core.text_decoding import strip_bom
+from tessera.core.toml_documents import parse_toml
+
+
+class Toolchain(Struct, frozen=True):
+    """A package manager or build tool that a project uses."""
+
+    name: str
+    program: str  # must be installed
+    manifest: str  # the file that identifies the tool
+    setup: tuple[str, ...] = ()  # commands that install the dependencies
+    check: tuple[str, ...] = ()  # commands that run the tests
+    test_commands: tuple[str, ...] = ()  # other common ways to run tests, which agents may use
+    path: tuple[str, ...] = ()  # directories to put at the front of PATH
+    env: dict[str, str] = {}
+
+
+@dataclass(frozen=True)
+class Directory:
+    """The files of one directory of the checkout, named relative to that directory."""
+
+    path: Path
+    in_worktree: str  # the same directory in an agent's worktree, as `[workspace] env` refers to it
+    files: Collection[str]  # all files that git does not ignore, including those in subdirectories
+    committed: Collection[str]  # the files that a new worktree has
+
+    def subdirectory(self, name: str) -> Directory:
+        """Return a directory inside this one."""
+
+        def below(files: Collection[str]) -> set[str]:
+            return {file.removeprefix(f"{name}/") for file in files if file.startswith(f"{name}/")}
+
+        return Directory(
+            self.path / name, f"{self.in_worktree}/{name}", below(self.files), below(self.committed)
+        )
+
+    def first(self, *names: str) -> str | None:
+        """Return the first of these files that exists and is not ignored, or None."""
+        return next((name for name in names if name in self.files), None)
+
+    def text(self, name: str) -> str:
+        """Return a file's text, or an empty string if it cannot be read."""
+        try:
+            return strip_bom((self.path / name).read_bytes()).decode(errors="replace")
+        except OSError:
+            return ""
+
+    def toml(self, name: str) -> dict[str, Any]:
+        """Parse a TOML file. A missing or invalid file counts as empty."""
+        return _parse(parse_toml, self.text(name))
+
+    def json(self, name: str) -> dict[str, Any]:
+        """Parse a JSON file. A missing or invalid file counts as empty."""
+        return _parse(json.loads, self.text(name))
+
+
+def table(document: Any, *keys: str) -> dict[str, Any]:
+    """Return the table at a path of keys, or an empty one if the value is missing or not a table."""
+    for key in keys:
+        document = table(document).get(key)
+    return document if isinstance(document, dict) else {}
+
+
+def _parse(parse: Callable[[str], object], text: str) -> dict[str, Any]:
+    try:
+        return table(parse(text))
+    except (ValueError, RecursionError):
+        return {}

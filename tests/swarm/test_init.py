@@ -1,0 +1,384 @@
+"""`tessera init`: what it detects in a repository, what it writes, and what it refuses."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from tessera.cli.main import main
+from tessera.swarm import config
+from tessera.swarm.runners.permissions import Request, Rules
+from tests.swarm.project import IDENTITY
+
+PYTEST = ".venv/bin/python -m pytest -q"
+PIP = ".venv/bin/python -m pip install --quiet"
+VENV = f"python3 -m venv .venv && {PIP}"
+POETRY = "env -u VIRTUAL_ENV -u CONDA_PREFIX poetry install --no-interaction"
+NPM_CI = "npm ci --no-audit --no-fund"
+NPM_INSTALL = "npm install --no-package-lock --no-audit --no-fund"
+PLACEHOLDER = 'echo "Error: no test specified" && exit 1'
+TESTS = {"tests/test_a.py": "def test(): pass"}
+UV = {"pyproject.toml": "[project]\n[dependency-groups]\ndev = ['pytest']", "uv.lock": "", **TESTS}
+
+
+def package(test: str | None = "mocha", **fields: object) -> str:
+    return json.dumps({"scripts": {"test": test} if test else {}, **fields})
+
+
+class Repository:
+    """The current directory, as a repository in which `tessera init` runs in this process."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.git("init", "--quiet", "--initial-branch=main")
+
+    def git(self, *args: str) -> str:
+        return subprocess.run(["git", *args], capture_output=True, text=True, check=True).stdout
+
+    def write(self, files: Mapping[str, str]) -> None:
+        for name, text in files.items():
+            (self.path / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.path / name).write_text(text)
+
+    def commit(self, files: Mapping[str, str]) -> None:
+        self.write(files)
+        self.git("add", "--all")
+        self.git("commit", "--quiet", "--allow-empty", "--no-gpg-sign", "-m", "Add files")
+
+    def init(self, *args: str, code: int = 0, agent: str | None = "sh") -> str:
+        result = CliRunner().invoke(main, ["init", *(["--agent", agent] if agent else []), *args])
+        assert result.exit_code == code, result.output
+        return result.output
+
+    @property
+    def swarm(self) -> config.Swarm:
+        return config.read(self.path / config.FILE)
+
+
+@pytest.fixture
+def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Repository:
+    for name, value in (IDENTITY | {"XDG_STATE_HOME": str(tmp_path / "state")}).items():
+        monkeypatch.setenv(name, value)
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    return Repository(tmp_path / "project")
+
+
+# The committed files, and the expected setup and check.
+PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
+    "empty": ({}, None, None),
+    "only tests": (TESTS, None, "python3 -m pytest -q"),
+    "uv": (UV, "uv sync --frozen", PYTEST),
+    "uv with a test group": (
+        {**UV, "pyproject.toml": "[dependency-groups]\ndev = ['ruff']\ntests = ['pytest']\ndocs = []"},
+        "uv sync --frozen --group=tests",
+        PYTEST,
+    ),
+    "uv with a default group": (
+        {**UV, "pyproject.toml": "[dependency-groups]\nqa = ['pytest']\n[tool.uv]\ndefault-groups = 'all'"},
+        "uv sync --frozen",
+        PYTEST,
+    ),
+    "uv workspace without a lock file": (
+        {
+            "pyproject.toml": "[project.optional-dependencies]\ntest = ['pytest']\n[tool.uv.workspace]",
+            **TESTS,
+        },
+        "uv sync --all-packages --extra=test",
+        PYTEST,
+    ),
+    "uv without pytest": (
+        {**UV, "pyproject.toml": "[project]"},
+        "uv sync --frozen && uv pip install --quiet --python .venv pytest",
+        PYTEST,
+    ),
+    "uv with unittest": (
+        {**UV, "pyproject.toml": "[project]", "tests/test_a.py": "import unittest"},
+        "uv sync --frozen",
+        ".venv/bin/python -m unittest discover -s tests",
+    ),
+    "uv with a Makefile": ({**UV, "Makefile": "lint test: venv\n\tpytest"}, "uv sync --frozen", "make test"),
+    "Poetry": ({"pyproject.toml": "[tool.poetry.dev-dependencies]\npytest = '*'", **TESTS}, POETRY, PYTEST),
+    "Poetry with an optional group": (
+        {"pyproject.toml": "[tool.poetry.group.test]\noptional = true\ndependencies.pytest = '*'", **TESTS},
+        f"{POETRY} --with=test",
+        PYTEST,
+    ),
+    "pip with extras": (
+        {"pyproject.toml": "[project.optional-dependencies]\ndev = ['pytest']\ngpu = ['torch']", **TESTS},
+        f"{VENV} -e '.[dev]'",
+        PYTEST,
+    ),
+    "pip with groups": (
+        {"pyproject.toml": "[project]\n[dependency-groups]\ntest = ['pytest']", **TESTS},
+        f"{VENV} 'pip>=25.1' && {PIP} -e . --group=test",
+        PYTEST,
+    ),
+    "pip with requirements": (
+        {"requirements.txt": "", "requirements-dev.txt": "a\npytest", "requirements-docs.txt": "", **TESTS},
+        f"{VENV} -r requirements.txt -r requirements-dev.txt",
+        PYTEST,
+    ),
+    "setup.py": (
+        {"setup.py": "setup(extras_require={'tests': ['mock']})", "requirements/ci.txt": "pytest", **TESTS},
+        f"{VENV} -e '.[tests]' -r requirements/ci.txt",
+        PYTEST,
+    ),
+    "setup.cfg": (
+        {"setup.py": "", "setup.cfg": "[options.extras_require]\ntesting =\n  pytest", **TESTS},
+        f"{VENV} -e '.[testing]'",
+        PYTEST,
+    ),
+    "Django": (
+        {"requirements.txt": "django", "manage.py": "", "shop/tests.py": ""},
+        f"{VENV} -r requirements.txt",
+        ".venv/bin/python manage.py test",
+    ),
+    "npm": ({"package.json": package(), "package-lock.json": ""}, NPM_CI, "npm test"),
+    "npm with an ignored lock file": (
+        {"package.json": package(), "package-lock.json": "", ".gitignore": "package-lock.json"},
+        NPM_INSTALL,
+        "npm test",
+    ),
+    "npm's placeholder": ({"package.json": package(PLACEHOLDER), "tests/a.js": ""}, NPM_INSTALL, None),
+    "npm workspace": (
+        {"package.json": package(None, workspaces=["./packages/*"]), "packages/a/package.json": package()},
+        NPM_INSTALL,
+        "npm test --workspaces --if-present",
+    ),
+    "npm workspace with a placeholder": (
+        {
+            "package.json": package(PLACEHOLDER, workspaces=["packages/*"]),
+            "packages/a/package.json": package(),
+            "packages/a/fixture/package.json": package(),
+            "packages/b/package.json": package(PLACEHOLDER),
+        },
+        NPM_INSTALL,
+        "npm test --workspace packages/a",
+    ),
+    "npm workspace that imports build output": (
+        {
+            "package.json": package(scripts={"test": "mocha", "build": "tsc -b"}, workspaces=["a", "b"]),
+            "a/package.json": package(name="a", main="dist/index.js"),
+            "b/package.json": package(dependencies={"a": "*"}),
+        },
+        NPM_INSTALL,
+        "npm run build && npm test",
+    ),
+    "pnpm": (
+        {"package.json": package(), "pnpm-lock.yaml": "", "package-lock.json": ""},
+        "pnpm install --frozen-lockfile",
+        "pnpm test",
+    ),
+    "pnpm workspace": (
+        {
+            "package.json": package(None),
+            "pnpm-workspace.yaml": "packages:\n  # all\n  - 'libs/**'\n  - \"!libs/old\"\ncatalog:\n  a: 1",
+            "libs/x/y/package.json": package(),
+            "libs/old/package.json": package(PLACEHOLDER),
+        },
+        "pnpm install --no-lockfile",
+        "pnpm --recursive --if-present test",
+    ),
+    "Yarn classic workspace": (
+        {
+            "package.json": package(None, workspaces={"packages": ["a"]}),
+            "yarn.lock": "",
+            "a/package.json": package(),
+        },
+        "yarn install --frozen-lockfile",
+        "yarn --cwd a test",
+    ),
+    "Yarn Berry by its lock file": (
+        {"package.json": package(), "yarn.lock": "# generated\n__metadata:\n"},
+        "yarn install --immutable",
+        "yarn test",
+    ),
+    "Yarn Berry by packageManager": (
+        {"package.json": package(packageManager="yarn@4.5.0"), "package-lock.json": ""},
+        "yarn install --no-immutable",
+        "yarn test",
+    ),
+    "Bun": ({"package.json": package(), "bun.lock": ""}, "bun install --frozen-lockfile", "bun run test"),
+    "Cargo workspace": (
+        {"Cargo.toml": "[workspace]", "pyproject.toml": "[tool.ruff]", "tests/a.rs": ""},
+        "cargo fetch",
+        "cargo test --workspace",
+    ),
+    "Go": ({"go.mod": "", "Makefile": "test := 1\ncheck:\n"}, "go mod download", "go test ./..."),
+    "Go workspace with vendored modules": (
+        {"go.work": "use .\nuse (\n\t./a // first\n\t./b\n)", "vendor/modules.txt": ""},
+        None,
+        "go test ./... ./a/... ./b/...",
+    ),
+    "Make with submodules": (
+        {"GNUmakefile": "check: all", ".gitmodules": ""},
+        "git submodule update --init --recursive",
+        "make check",
+    ),
+    "two languages": (
+        {**UV, "package.json": package(), "package-lock.json": ""},
+        f"uv sync --frozen && {NPM_CI}",
+        f"{PYTEST} && npm test",
+    ),
+    "projects in subdirectories": (
+        {"api/go.mod": "", "web app/package.json": package(), "docs/package.json": package()},
+        f"(cd api && go mod download) && (cd 'web app' && {NPM_INSTALL})",
+        "(cd api && go test ./...) && (cd 'web app' && npm test)",
+    ),
+    "invalid manifests": (
+        {"package.json": '{"scripts": 1, "workspaces": 2}', "Cargo.toml": "[", "pyproject.toml": "tool = 1"},
+        f"{NPM_INSTALL} && cargo fetch",
+        "cargo test",
+    ),
+}
+
+
+@pytest.mark.parametrize(("files", "setup", "check"), PROJECTS.values(), ids=PROJECTS)
+def test_detection(
+    repository: Repository, files: dict[str, str], setup: str | None, check: str | None
+) -> None:
+    """The setup and the check suit the project, and agents may run the check."""
+    repository.commit(files)
+    output = repository.init()
+    swarm = repository.swarm
+    assert (swarm.workspace.setup, swarm.landing.check) == (setup, check)
+    assert swarm.landing.preflight == ("require" if check else "warn")
+    assert ("branches will land unchecked" in output) == (check is None)
+    assert check is None or Rules(swarm.agents[0].allow).allow(Request("execute", check), "/")
+    assert str(repository.path) not in (repository.path / config.FILE).read_text()
+
+
+def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> None:
+    """Each worktree has its own environment and build output. Only `swarm.toml` is created."""
+    repository.commit({**UV, "Cargo.toml": ""})
+    repository.git("remote", "add", "origin", "../origin")
+    repository.git("remote", "add", "team", "../team")
+    repository.git("config", "branch.main.remote", "team")
+    repository.git("config", "branch.main.merge", "refs/heads/main")
+    repository.git("config", "commit.gpgsign", "true")
+
+    assert "detected: uv (pyproject.toml), Cargo (Cargo.toml)" in repository.init()
+    swarm = repository.swarm
+    assert swarm.workspace.env == {
+        "PATH": "${TESSERA_WORKTREE}/.venv/bin:${PATH}",
+        "VIRTUAL_ENV": "${TESSERA_WORKTREE}/.venv",
+        "UV_PROJECT_ENVIRONMENT": ".venv",
+        "CARGO_TARGET_DIR": "${TESSERA_WORKTREE}/target",
+    }
+    assert swarm.landing == config.Landing(
+        check=f"{PYTEST} && cargo test",
+        strategy="squash",
+        timeout_seconds=1800,
+        preflight="require",
+        sign=True,
+        hooks=True,
+        max_file_mb=10,
+    )
+    assert '\n# push = "team" ' in (repository.path / config.FILE).read_text()
+    rules = Rules(swarm.agents[0].allow)
+    for command in ("pytest", "pytest -k a", "uv run pytest -x", "python3 -m pytest a.py", "cargo test a"):
+        assert rules.allow(Request("execute", command), "/"), command
+    for command in ("pytest-watch", "uv run rm", "cargo publish", "python3 -m pip install a"):
+        assert not rules.allow(Request("execute", command), "/"), command
+    assert repository.git("status", "--porcelain", "--ignored") == "?? swarm.toml\n"
+    assert not (tmp_path / "state").exists()
+
+
+def test_ignored_settings_are_copied(repository: Repository) -> None:
+    """Tracked files, production settings, dependencies and an environment named `.env` are not copied."""
+    repository.commit({".env.example": "", "web/package.json": package()})
+    names = [".env", ".env.[a]", ".env.production", ".claude/settings.local.json", "web/.env.local"]
+    repository.write(dict.fromkeys([*names, "web/.env/pyvenv.cfg", "web/node_modules/a/.env"], "secret"))
+    repository.write({".gitignore": ".env*\n.claude/\nnode_modules"})
+    assert "secret" not in repository.init()
+    expected = ("/.claude/settings.local.json", "/.env", r"/.env.\[a\]", "/web/.env.local")
+    assert repository.swarm.workspace.copy == expected
+
+
+def test_options_override_detection(repository: Repository) -> None:
+    repository.commit(UV)
+    repository.git("remote", "add", "origin", "../origin")
+    check = 'test "a && rm -r b" = \U0001f600\\'
+    options = ["--agent", "codex", "--model", "codex=small", "--count", "3", "--live", "--setup", "make deps"]
+    repository.init(*options, "--check", check, "--into", "agents", "--push", "origin")
+    swarm = repository.swarm
+    blocks = [(block.program, block.model, block.count, block.live) for block in swarm.agents]
+    assert blocks == [("sh", None, 3, True), ("codex", "small", 3, True)]
+    assert (swarm.workspace.setup, swarm.landing.check) == ("make deps", check)
+    assert (swarm.landing.into, swarm.landing.push, swarm.landing.preflight) == ("agents", "origin", "warn")
+    assert [rule for rule in swarm.agents[0].allow if "rm" in rule] == [f"execute {check}"]
+
+    printed = repository.init("--print", "--setup", "", "--model", "large")
+    assert 'model = "large"' in printed
+    assert "\nsetup =" not in printed
+    assert repository.swarm == swarm
+
+
+def test_warnings(repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Missing programs, uncommitted manifests and a detached HEAD are reported, and the file is written."""
+    repository.commit({})
+    repository.git("switch", "--quiet", "--detach")
+    repository.write({"go.mod": ""})
+    _install_only(tmp_path, monkeypatch, git=None)
+    assert "no agent program found: install one of claude" in repository.init(agent=None, code=1)
+
+    _install_only(tmp_path, monkeypatch, git=None, codex="true")
+    warnings = [line for line in repository.init(agent=None).splitlines() if line.startswith("warning: ")]
+    assert warnings[:2] == [
+        "warning: go is not installed, or not in the PATH",
+        "warning: go.mod is not committed, so agents will not see it: commit it first",
+    ]
+    assert "is not on a branch: run `git switch`" in warnings[2]
+    assert [block.program for block in repository.swarm.agents] == ["codex"]
+    assert "warning: claude is not installed" in repository.init("--print", agent="claude")
+
+
+def test_refusals(repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each error names its cause, and no file is written or replaced."""
+    assert "has no remote 'origin'" in repository.init("--push", "origin", code=1)
+    assert "as in sh=large" in repository.init("--agent", "codex", "--model", "large", code=2)
+    assert "$.agents[1].program" in repository.init("--agent", " ", code=1)
+    assert not (repository.path / config.FILE).exists()
+    repository.write({config.FILE: "mine"})
+    assert "already exists: edit or remove it" in repository.init(code=1)
+    assert (repository.path / config.FILE).read_text() == "mine"
+
+    repository.git("clone", "--quiet", "--bare", ".", str(tmp_path / "bare"))
+    monkeypatch.chdir(tmp_path / "bare")
+    assert "is a bare repository" in repository.init(code=1)
+    _install_only(tmp_path, monkeypatch, git="echo git version 2.30.2")
+    assert "agents need git 2.31 or newer, but this is git version 2.30.2" in repository.init(code=1)
+
+
+def test_new_repository_on_a_branch_named_tessera(
+    repository: Repository, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """From a subdirectory too, the file goes in the root. The first commit leaves staged files staged."""
+    repository.git("switch", "--quiet", "--create", "tessera")
+    repository.write({"src/a.txt": ""})
+    repository.git("add", "src")
+    monkeypatch.chdir(repository.path / "src")
+    repository.init()
+    assert repository.git("log", "--format=%s", "tessera") == "Initial commit\n"
+    assert repository.git("status", "--porcelain") == "A  src/a.txt\n?? swarm.toml\n"
+
+
+def _install_only(directory: Path, monkeypatch: pytest.MonkeyPatch, **programs: str | None) -> None:
+    """Leave only these programs in the PATH. Each is a shell script, or None for the real program."""
+    (directory / "bin").mkdir(exist_ok=True)
+    for name, script in programs.items():
+        file = directory / "bin" / name
+        if script is not None:
+            file.unlink(missing_ok=True)
+            file.write_text(f"#!/bin/sh\n{script}\n")
+            file.chmod(0o755)
+        elif not file.exists():
+            file.symlink_to(shutil.which(name))
+    monkeypatch.setenv("PATH", str(directory / "bin"))
