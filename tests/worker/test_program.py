@@ -6,7 +6,7 @@ import pytest
 
 from tessera.core.limits import ERROR_BYTES_MAX
 from tessera.core.safe_text import shortened, visible
-from tessera.worker.program import STDOUT_BYTES_MAX, Verdict, judge
+from tessera.worker.program import KEPT_BYTES, STDOUT_BYTES_MAX, Program, Verdict, judge
 
 
 def test_exit_0_with_json_is_the_output() -> None:
@@ -102,3 +102,19 @@ def test_visible_and_shortened() -> None:
     assert visible("a\x1b\u202e\nb") == "a\\x1b\\u202e\nb"
     assert shortened("a\n b", 9) == "a b"
     assert shortened("abcdef", 4) == "abc…"
+
+
+@pytest.mark.parametrize(
+    ("script", "is_cut"),
+    [("seq 30000", False), ("seq 300000", True), ("seq 900000", True), ("head -c 200000 /dev/zero", True)],
+)
+def test_truncating_keeps_the_end_of_oversized_text(script: str, is_cut: bool) -> None:
+    """The size that matters is that of the JSON string, in which a control character takes six bytes."""
+    with Program(["/bin/sh", "-c", f"{script}; echo done"], b"", b"{}", {}) as program:
+        assert program.start().wait(60)
+        verdict = program.verdict(True, truncate=True)
+
+    assert verdict.ok
+    assert verdict.output.endswith("done")
+    assert verdict.output.startswith("[earlier output omitted]\n" if is_cut else "1\n")
+    assert (len(verdict.output) < KEPT_BYTES + 100) == is_cut

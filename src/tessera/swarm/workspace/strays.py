@@ -64,7 +64,7 @@ def end_scope(worktree: Path, scope: str, also: Collection[str] = ()) -> None:
 
 
 def end_of_worktree(worktree: Path | str) -> None:
-    """Terminate all processes of a worktree, whoever started them, except its servers."""
+    """Terminate all processes of a worktree except its servers, regardless of their owner."""
     _end(lambda: _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) != SERVERS))
 
 

@@ -169,8 +169,10 @@ class Workspaces:
 @contextmanager
 def _generating(worktree: Worktree) -> Iterator[None]:
     """Keep the files that the block creates or changes out of commits, even if the block is interrupted."""
-    worktree.repair_link()
-    if not (worktree.git_dir / _WORK).exists():
+    if worktree.is_empty():  # with a repaired link, it would look as if an agent had deleted every file
+        worktree.path.mkdir(parents=True, exist_ok=True)
+    elif not (worktree.git_dir / _WORK).exists():
+        worktree.repair_link()
         with atomic_write(worktree.git_dir / _WORK, sync=False) as file:
             file.write(os.fsencode("\0".join(worktree.changed_files())))
     try:
@@ -182,7 +184,7 @@ def _generating(worktree: Worktree) -> Iterator[None]:
 def _mark_generated(worktree: Worktree) -> None:
     """Mark all changes since `_generating` began as generated. Do nothing if they are marked already."""
     file = worktree.git_dir / _WORK
-    if file.exists():
+    if file.exists() and not worktree.is_empty():
         worktree.repair_link()
         worktree.mark_generated(keep=[name for name in os.fsdecode(file.read_bytes()).split("\0") if name])
         file.unlink(missing_ok=True)

@@ -1,0 +1,430 @@
+"""Worktrees are prepared with setup, ignored files, caches and ports, and are isolated from the checkout."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import socket
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from tessera.core.child_process import ChildProcess
+from tessera.swarm.config import Workspace
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.workspace import ports, strays
+from tessera.swarm.workspace.launcher import OUTPUT_BYTES_MAX
+from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.wake.processes import started
+from tessera.worker import Stopped
+from tests.support.waiting import until
+from tests.swarm.project import Project
+
+# Starts a process in its own session and prints its id.
+DAEMON = (
+    f"{sys.executable} -S -c 'import subprocess;"
+    ' print(subprocess.Popen(["sleep", "600"], start_new_session=True).pid)\''
+)
+
+
+class WorktreeFactory:
+    """A project's repository, with helpers that create and prepare worktrees."""
+
+    def __init__(self, project: Project) -> None:
+        self.project = project
+        self.repository = Repository(project.path)
+        self.log = project.path.parent / "log"
+        self.log.touch()
+        self.warnings: list[str] = []
+        self.configure()
+
+    def configure(self, **settings: Any) -> None:
+        self.workspaces = Workspaces(self.repository, Workspace(**settings), self.warnings.append)
+
+    def add(self, name: str = "a") -> Worktree:
+        return self.repository.worktrees.begin(name, 1, self.repository.local_target())[0]
+
+    def prepared(self, name: str = "a", **env: str) -> Worktree:
+        worktree = self.add(name)
+        self.workspaces.prepare(worktree, env=env)
+        return worktree
+
+    def run(self, worktree: Worktree, command: str) -> str:
+        result = self.workspaces.launcher(worktree).run(command, timeout=60)
+        assert result.ok, result.output
+        return result.output
+
+    def remove(self, worktree: Worktree) -> list[str]:
+        """Remove a worktree, and return the files that its branch changes."""
+        branch = worktree.branch()
+        self.workspaces.remove(worktree, "Work")
+        assert not worktree.path.exists()
+        return self.repository.clone.git.changed_files(self.repository.local_target(), str(branch))
+
+    def logged(self) -> list[str]:
+        return self.log.read_text().splitlines()
+
+    def prepare_in_another_process(self, worktree: Worktree) -> int:
+        """Prepare a worktree in a process that then exits, and return its exit code."""
+        script = (
+            "import msgspec, pathlib, sys\n"
+            "from tessera.swarm.workspace.workspaces import Repository, Workspace, Workspaces\n"
+            "repository = Repository(pathlib.Path.cwd())\n"
+            "workspaces = Workspaces(repository, msgspec.json.decode(sys.argv[1], type=Workspace), print)\n"
+            "workspaces.prepare(repository.worktrees.find(sys.argv[2]))"
+        )
+        settings = msgspec.json.encode(self.workspaces.settings).decode()
+        with ChildProcess(
+            [sys.executable, "-c", script, settings, worktree.name], cwd=self.project.path
+        ) as other:
+            assert other.wait(120)
+            return other.reap()
+
+
+@pytest.fixture
+def trees(project: Project, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorktreeFactory]:
+    trees = WorktreeFactory(project)
+    monkeypatch.setenv("LOG", str(trees.log))
+    yield trees
+    trees.configure()
+    for worktree in trees.repository.worktrees.all():
+        trees.workspaces.release(worktree)
+
+
+def is_running(pid: str) -> bool:
+    return started(int(pid)) is not None
+
+
+def files_in(directory: Path) -> set[str]:
+    return {
+        str(Path(parent, name).relative_to(directory))
+        for parent, _, names in os.walk(directory)
+        for name in names
+    }
+
+
+def ports_of(trees: WorktreeFactory, worktree: Worktree) -> list[int]:
+    env = trees.workspaces.launcher(worktree).environment()
+    return [int(env[f"TESSERA_PORT_{index}"]) for index in range(int(env["TESSERA_PORT_COUNT"]))]
+
+
+def test_setup_runs_once_and_nothing_that_it_or_teardown_generates_is_committed(
+    trees: WorktreeFactory,
+) -> None:
+    trees.project.commit("lock", "old")
+    trees.configure(
+        setup='echo "setup $NAME" >> "$LOG"; mkdir -p deps; touch deps/lib "a [b]*"; echo new > lock',
+        teardown='echo "teardown $NAME $SECRET" >> "$LOG"; touch dump',
+        env={"NAME": "db-${TESSERA_TASK_ID}"},
+    )
+    worktree = trees.prepared(TESSERA_TASK_ID="t1", SECRET="hunter2")
+    trees.workspaces.prepare(worktree)
+    assert trees.logged() == ["setup db-t1"]
+    assert not worktree.has_changes()
+    assert not any(b"hunter2" in file.read_bytes() for file in worktree.git_dir.glob("tessera-*"))
+    trees.run(worktree, "test -f deps/lib && touch work")
+    trees.workspaces.release(worktree)
+    assert trees.remove(worktree) == ["work"]
+    assert trees.logged() == ["setup db-t1", "teardown db-t1 "]
+
+
+def test_repeating_setup_keeps_uncommitted_work(trees: WorktreeFactory) -> None:
+    trees.project.commit("lock", "old")
+    trees.configure(setup="echo new > lock")
+    worktree = trees.prepared()
+    trees.run(worktree, "echo edit >> README; mkdir new; touch new/work top")
+    trees.configure(setup='echo setup >> "$LOG"; touch new/generated topmost')
+    trees.workspaces.prepare(worktree)
+    trees.workspaces.prepare(worktree, again=True)
+    assert trees.logged() == ["setup", "setup"]
+    assert trees.remove(worktree) == ["README", "new/work", "top"]
+
+
+@pytest.mark.parametrize(
+    ("command", "timeout", "message"),
+    [
+        (
+            "seq 9000; echo no network >&2; exit 4",
+            60,
+            r"(?s)`touch.*` failed with exit code 4:.*9000\nno network$",
+        ),
+        ("sleep 600", 0.2, r"did not finish within 0.2 s \(\[workspace\] timeout_seconds\)"),
+        ("kill -9 $$", 60, "was killed by signal 9 and printed nothing"),
+    ],
+)
+def test_a_failed_setup_is_explained_and_retried(
+    trees: WorktreeFactory, command: str, timeout: float, message: str
+) -> None:
+    trees.configure(setup=f"touch partial; {command}", timeout_seconds=timeout)
+    worktree = trees.add()
+    for _ in range(2):
+        with pytest.raises(SetupFailed, match=message) as failure:
+            trees.workspaces.prepare(worktree)
+        assert len(str(failure.value)) < 2_000
+    assert trees.remove(worktree) == []
+
+
+def test_an_interrupted_setup_runs_again_and_is_never_committed(trees: WorktreeFactory) -> None:
+    trees.configure(
+        setup='touch partial$$; echo setup >> "$LOG"; test -f "$LOG.ok" || kill -9 $PPID',
+        teardown='echo teardown >> "$LOG"',
+    )
+    resumed, abandoned = trees.add("a"), trees.add("b")
+    for worktree in (resumed, abandoned):
+        assert trees.prepare_in_another_process(worktree) == -signal.SIGKILL
+    trees.log.with_suffix(".ok").touch()
+    trees.workspaces.prepare(resumed)
+    assert trees.logged() == ["setup", "setup", "teardown", "setup"]
+    assert trees.remove(resumed) == trees.remove(abandoned) == []
+    assert trees.logged()[4:] == ["teardown", "teardown"]
+
+
+def test_stopping_ends_setup(trees: WorktreeFactory) -> None:
+    trees.configure(setup='touch partial; echo $$ >> "$LOG"; exec sleep 600')
+    worktree = trees.add()
+    with pytest.raises(Stopped):
+        trees.workspaces.prepare(worktree, should_stop=lambda: bool(trees.logged()))
+    assert not is_running(trees.logged()[0])
+    assert not worktree.has_changes()
+
+
+def test_servers_run_until_teardown_and_other_processes_do_not(trees: WorktreeFactory) -> None:
+    # Some servers overwrite their environment, as `env -i` does here.
+    trees.configure(
+        setup=f'{DAEMON} > "$LOG"; env -i sleep 600 & echo $! >> "$LOG"',
+        teardown='kill -0 $(cat "$LOG") && echo servers were up; exit 5',
+    )
+    worktree = trees.prepared()
+    launcher, servers = trees.workspaces.launcher(worktree), trees.logged()
+    with launcher.start(["sleep", "600"]) as agent:
+        left_by_hook = trees.run(worktree, f"{DAEMON}; sleep 600 & echo $!").split()
+        until(lambda: not any(map(is_running, left_by_hook)))
+        assert not agent.has_exited()
+        launcher.end_processes()
+        assert agent.exit_code() == -signal.SIGTERM
+    trees.workspaces.prepare(worktree)
+    assert trees.logged() == servers
+    assert all(map(is_running, servers))
+    trees.workspaces.release(worktree)
+    assert not any(map(is_running, servers))
+    (warning,) = trees.warnings
+    assert warning.endswith("failed with exit code 5:\nservers were up")
+
+
+def test_setup_runs_again_when_its_servers_have_stopped(trees: WorktreeFactory) -> None:
+    trees.configure(setup=f'{DAEMON} > "$LOG"; sleep 600 & echo $! >> "$LOG"')
+    worktree = trees.add()
+    assert trees.prepare_in_another_process(worktree) == 0
+    (daemon, background), block = trees.logged(), ports_of(trees, worktree)
+    until(lambda: not is_running(background))
+    assert strays.end_of_dead_owners(trees.repository.clone.state) == 1
+    assert not is_running(daemon)
+    trees.workspaces.prepare(worktree)
+    daemon, background = trees.logged()
+    assert strays.end_of_dead_owners(trees.repository.clone.state) == 0
+    os.kill(int(daemon), signal.SIGKILL)
+    until(lambda: not is_running(daemon))
+    trees.workspaces.prepare(worktree)
+    assert not is_running(background)
+    assert all(map(is_running, trees.logged()))
+    assert ports_of(trees, worktree) == block
+
+
+def test_a_deleted_worktree_is_torn_down_and_deletes_nothing_on_its_branch(trees: WorktreeFactory) -> None:
+    trees.configure(teardown='echo teardown >> "$LOG"')
+    worktree = trees.prepared()
+    shutil.rmtree(worktree.path)
+    trees.workspaces.release(worktree)
+    assert trees.logged() == ["teardown"]
+    assert trees.remove(worktree) == []
+
+
+def test_run_reports_the_end_of_the_output_and_programs_that_cannot_start(trees: WorktreeFactory) -> None:
+    launcher = trees.workspaces.launcher(trees.add())
+    result = launcher.run(r"seq 100000; printf '\033[31mred\377' >&2; exit 2", timeout=60, log=trees.log)
+    assert (result.code, result.timed_out) == (2, False)
+    assert result.output.endswith("100000\nred\ufffd")
+    assert len(result.output) <= OUTPUT_BYTES_MAX < trees.log.stat().st_size
+    assert launcher.run(["./missing"], timeout=60).code == 127
+    assert launcher.run(["./README"], timeout=60).code == 126
+
+
+def test_env_is_expanded_and_git_cannot_reach_another_repository(
+    trees: WorktreeFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trees.project.commit("bin/tool", '#!/bin/sh\necho "$URL $PRICE $MODE"', executable=True)
+    trees.configure(
+        env={
+            "PATH": "${TESSERA_WORKTREE}/bin:$PATH",
+            "PORT": "${TESSERA_PORT_1}",
+            "URL": "db:$PORT/${UNSET}${UNSET:-test}",
+            "PRICE": "$$HOME$5",
+            "MODE": "workspace",
+        }
+    )
+    worktree = trees.prepared()
+    monkeypatch.setenv("GIT_DIR", str(trees.project.path / ".git"))
+    result = trees.workspaces.launcher(worktree).run(["tool"], env={"MODE": "extra"}, timeout=60)
+    assert result.output == f"db:{ports_of(trees, worktree)[1]}/test $HOME$5 extra"
+    assert trees.run(worktree, "git rev-parse --absolute-git-dir") == str(worktree.git_dir)
+    trees.run(worktree, "git init -q ../.. && rm .git && ! git rev-parse")
+
+
+def test_only_selected_ignored_files_are_copied(
+    trees: WorktreeFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project = trees.project
+    project.commit(".gitignore", ".env*\nnode_modules/\n/certs\n.idea/\n*.key\n*.db*")
+    project.write(
+        ".worktreeinclude", "# secrets\r\n.env*\r\n!.env.production\r\nnotes.txt\r\n**/.idea/run.xml"
+    )
+    wanted = {".env", "app/.env", ":é [x]/.env", "certs/a/b.pem", "app/.idea/run.xml"}
+    unwanted = {".env.production", "notes.txt", "node_modules/x/.env", "app/.idea/other.xml", "other.key"}
+    for name in wanted | unwanted | {"certs/.git/config", "tessera.db", "mine.db", "mine.db-wal"}:
+        project.write(name, name)
+    (project.path / ".env").chmod(0o600)
+    trees.repository.checkout.control_path("web.key").write_text("key")
+    trees.configure(copy=("certs/", "*.db*", ".tessera"))
+    listed: list[object] = []
+    listdir = os.listdir
+    monkeypatch.setattr(os, "listdir", lambda path: listed.append(path) or listdir(path))
+    worktree = trees.prepared(TESSERA_STORE=str(project.path / "mine.db"))
+    assert files_in(worktree.path) - set(worktree.git.fields("ls-files", "-z")) == wanted | {".git"}
+    assert project.path / "certs" in listed
+    assert project.path / "node_modules" not in listed
+    assert (worktree.path / ".env").stat().st_mode & 0o777 == 0o600
+
+    trees.run(worktree, "echo changed | tee .env > app/.env; rm .gitignore")
+    assert (project.path / ".env").read_text() == ".env\n"
+    os.utime(project.write("app/.env", "fixed"), (2**32, 2**32))
+    trees.workspaces.prepare(worktree, env={"TESSERA_STORE": str(project.path / "mine.db")}, again=True)
+    assert trees.run(worktree, "cat .env app/.env") == "changed\nfixed"
+    assert trees.remove(worktree) == [".gitignore"]
+
+
+def test_links_never_lead_into_the_checkout_or_out_of_the_worktree(
+    trees: WorktreeFactory, tmp_path: Path
+) -> None:
+    project, outside = trees.project, tmp_path / "outside"
+    outside.mkdir()
+    project.commit("packages/lib/index", "lib")
+    project.commit(".gitignore", ".env*\nmodules/\nconfig/")
+    for name in (".env", ".env.local", "config/deep/secret", "modules/own"):
+        project.write(name, name)
+    (project.path / "modules/lib").symlink_to(project.path / "packages/lib")
+    (project.path / "modules/env").symlink_to("../.env.local")
+    (project.path / "modules/sh").symlink_to("/bin/sh")
+    trees.configure(copy=("/.env", "config", "modules"), caches={"build": "config/cache"})
+    worktree = trees.add()
+    trees.run(worktree, f"ln -s {outside} config; ln -s {outside}/env .env; git add -f config .env")
+    trees.workspaces.prepare(worktree)
+    assert list(outside.iterdir()) == []
+    assert (worktree.path / "modules/lib").resolve() == worktree.path / "packages/lib"
+    assert not (worktree.path / "modules/env").is_symlink()
+    assert (worktree.path / "modules/env").read_text() == ".env.local\n"
+    assert (worktree.path / "modules/sh").resolve() == Path("/bin/sh").resolve()
+
+
+def test_caches_outlive_worktrees(trees: WorktreeFactory) -> None:
+    trees.project.commit(".gitignore", "target/")
+    trees.configure(
+        caches={"cargo": "rust/target", "go-build": ""}, env={"GOCACHE": "${TESSERA_CACHE_GO_BUILD}"}
+    )
+    first = trees.prepared("a")
+    trees.run(first, 'echo 1 > rust/target/x; echo 2 > "$GOCACHE/x"')
+    assert trees.remove(first) == []
+    second = trees.prepared("b")
+    trees.run(second, "git clean -ffdx")
+    trees.workspaces.prepare(second, again=True)
+    assert trees.run(second, 'cat rust/target/x "$TESSERA_CACHE_CARGO/x" "$GOCACHE/x"').split() == [
+        "1",
+        "1",
+        "2",
+    ]
+
+
+def test_ports_are_exclusive_across_repositories_and_are_reused(
+    trees: WorktreeFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project = Project(tmp_path / "other")
+    project.store.close()
+    other = WorktreeFactory(project)
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        server.listen()
+        busy = server.getsockname()[1]
+        monkeypatch.setattr(ports, "_usable_ports", lambda: range(busy, busy + 10))
+        with pytest.raises(SetupFailed, match="no block of 10 ports"):
+            trees.prepared("busy")
+    monkeypatch.setattr(ports, "_usable_ports", lambda: range(20_000, 20_040))
+    monkeypatch.setattr(ports, "_is_free", lambda _: True)
+    leases = [(owner, owner.add(name)) for owner in (trees, other) for name in "ab"]
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda lease: lease[0].workspaces.prepare(lease[1]), leases))
+    blocks = [ports_of(*lease) for lease in leases]
+    assert sorted(port for block in blocks for port in block) == list(range(20_000, 20_040))
+    with pytest.raises(SetupFailed, match="lower `ports`"):
+        trees.prepared("full")
+    trees.workspaces.release(leases[0][1])
+    assert ports_of(trees, trees.prepared("after-release")) == blocks[0]
+    shutil.rmtree(other.repository.clone.state)
+    assert ports_of(trees, trees.prepared("after-crash")) in blocks[2:]
+
+
+def python_environment(prefix: Path, source: Path) -> Path:
+    """Create a directory that looks like a virtual environment with an editable install. Return its `bin`."""
+    packages = prefix / "lib/python3.12/site-packages"
+    packages.mkdir(parents=True)
+    (packages / "project.pth").write_text(f"{source}\n")
+    (prefix / "bin").mkdir()
+    for name in ("python3", "own-tool"):
+        (prefix / "bin" / name).write_text("#!/bin/sh\necho from the user\n")
+        (prefix / "bin" / name).chmod(0o755)
+    return prefix / "bin"
+
+
+@pytest.mark.parametrize("location", ["project/.venv", "virtualenvs/project"])
+def test_setup_hides_the_users_python_environment(
+    trees: WorktreeFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, location: str
+) -> None:
+    programs = python_environment(tmp_path / location, trees.project.path / "src")
+    monkeypatch.setenv("VIRTUAL_ENV", str(programs.parent))
+    monkeypatch.setenv("PATH", f"{programs}:{trees.project.path}/scripts:{os.environ['PATH']}")
+    monkeypatch.setenv("NODE_PATH", str(trees.project.path / "node_modules"))
+    worktree = trees.prepared()
+    expected = ["from the user", str(programs.parent), str(worktree.path / "src")]
+    assert (
+        trees.run(worktree, 'own-tool; echo "$VIRTUAL_ENV"; echo "${PYTHONPATH%%:*}"').splitlines()
+        == expected
+    )
+
+    trees.configure(setup="! command -v own-tool")
+    trees.workspaces.prepare(worktree)
+    launcher = trees.workspaces.launcher(worktree)
+    env = launcher.environment()
+    assert "VIRTUAL_ENV" not in env
+    assert str(trees.project.path) not in env["PATH"]
+    assert str(worktree.path / "scripts") in env["PATH"].split(":")
+    assert env["NODE_PATH"] == str(worktree.path / "node_modules")
+    assert launcher.run(["own-tool"], timeout=60).ok  # as for an agent program that is installed there
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"env": {"A=B": "x"}},
+        {"env": {"TESSERA_WORKTREE": "x"}},
+        {"caches": {"../up": ""}},
+        *({"caches": {"a": path}} for path in ("/abs", "~/.cache", "a/../..", ".", ".git")),
+    ],
+)
+def test_invalid_settings_are_refused(settings: dict[str, object]) -> None:
+    with pytest.raises(msgspec.ValidationError, match=r"env|cache"):
+        msgspec.convert(settings, Workspace)
