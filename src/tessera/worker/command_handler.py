@@ -47,7 +47,7 @@ class CommandHandler:
         text: bool = False,
         truncate: bool = False,
         breaker: CircuitBreaker | None = None,
-        warn: Callable[[str], None] = reports.log.warning,
+        warn: Callable[[str], object] = reports.log.warning,
     ) -> None:
         """Create the handler.
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 from collections.abc import Callable
 from pathlib import Path
+from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm.config import Landing
@@ -14,6 +17,8 @@ from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.remote import Remote
 from tessera.swarm.git.worktrees import Worktrees
+
+_DISK_FULL: Final = re.compile("No space left|quota exceeded|out of diskspace|unable to write", re.IGNORECASE)
 
 
 class Repository:
@@ -112,3 +117,19 @@ class Repository:
         """Remove the lock files that Tessera's git commands left behind when they were killed."""
         self.checkout.remove_stale_locks()
         self.clone.remove_stale_locks()
+
+    @staticmethod
+    def is_disk_full(error: Exception) -> bool:
+        """Return True if an error of git or of the operating system reports a full disk."""
+        return bool(_DISK_FULL.search(str(error)))
+
+    def explain_worktree_error(self, error: Exception) -> str:
+        """Describe a failure to create or write a worktree, and what to do about it."""
+        state = self.clone.state
+        if self.is_disk_full(error):
+            free_mb = shutil.disk_usage(state).free / 1e6
+            return (
+                f"the disk is full ({free_mb:,.0f} MB free in {state}): {error}\n"
+                "Free some space, or set XDG_STATE_HOME to a directory on another disk."
+            )
+        return f"cannot create a worktree in {state}: {error}"

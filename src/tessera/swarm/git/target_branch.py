@@ -1,4 +1,4 @@
-"""The branch that work lands in. It is the user's, and may be checked out in the user's own folder.
+"""Fast-forward the target branch in the user's repository, with its files if it is checked out.
 
 Why: docs/decisions/swarm.md#git-may-be-killed-too
 """
@@ -6,138 +6,153 @@ Why: docs/decisions/swarm.md#git-may-be-killed-too
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
-from tessera.swarm.git import stale_locks as git_locks
-from tessera.swarm.git.repository import GitFailed, Repository
+from tessera.core.atomic_write import atomic_write
+from tessera.core.file_lock import locked
+from tessera.swarm.git import stale_locks
+from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.command import Git, GitError, GitKilled
 
-PUSH_SECONDS_MAX = 600.0  # no other branch lands meanwhile
+FILES_SHOWN_MAX: Final = 10
 
 
 class Move(Struct, frozen=True):
-    """A move of the branch that has begun. `folder` is where it is checked out, if it is."""
+    """The journal entry for a fast-forward that has started."""
 
     branch: str
-    folder: str | None
+    directory: str | None = field(name="folder")  # where the branch is checked out
     before: str
     after: str
 
 
 class TargetBranch:
-    """To be used by one process at a time."""
+    """A branch of the user's repository that only ever moves forward, and never over the user's changes."""
 
-    def __init__(self, repository: Repository, name: str) -> None:
+    def __init__(self, checkout: Checkout, name: str) -> None:
         self.name = name
-        self._repository = repository
-        self._journal = repository.folder("landing.move")
+        self._checkout = checkout
 
-    def obstacle(self, before: str, after: str) -> str | None:
-        """What of the user's keeps the branch from moving from one commit to another; None if nothing."""
-        git, folder = self._repository.git, self._checked_out_in()
+    def obstacle(self, changed: Sequence[str], added: Sequence[str]) -> str | None:
+        """Explain what the user must do before these files can be changed and added, or return None."""
         if self._is_being_rewritten():
-            return f"a rebase or a bisection of {self.name} is under way"
-        if folder is None:
+            return f"a rebase or bisect of {self.name} is in progress: finish or abort it"
+        directory = self._checkout.checked_out_in(self.name)
+        if directory is None:
             return None
-        added = git("diff", "--name-only", "--diff-filter=A", "--no-renames", "-z", before, after).split("\0")
-        if there := [name for name in added if Path(folder, name).is_file()]:  # git overwrites ignored ones
-            return f"it would overwrite {', '.join(there)}"
-        return self._trouble_of(
-            Move(self.name, folder, before, before),
-            ("update-index", "-q", "--unmerged", "--refresh"),
-            ("read-tree", "--dry-run", "-m", "-u", before, after),
+        if not directory.is_dir():
+            return f"{self.name} is checked out in {directory}, which is missing: restore that worktree"
+        status = (
+            "status",
+            "--porcelain",
+            "-z",
+            "--untracked-files=no",
+            "--no-renames",
+            "--ignore-submodules",
         )
+        entries = self._checkout.git_in(directory).fields("--no-optional-locks", *status)
+        if edited := sorted({entry[3:] for entry in entries} & set(changed)):
+            return f"it would overwrite your changes: commit or stash {_listed(edited)}"
+        if existing := [name for name in added if Path(directory, name).is_file()]:
+            return f"it would overwrite {_listed(existing)}, which git does not track: move or delete that"
+        return None
 
-    def forward(self, before: str, after: str) -> str | None:
-        """Move the branch forward, with the files where it is checked out. Says why if it cannot; then
-        nothing has changed.
+    def fast_forward(self, before: str, after: str) -> str | None:
+        """Move the branch between two commits of the user's repository.
+
+        If that is not possible, change nothing and return the reason.
         """
-        if obstacle := self.obstacle(before, after):
+        git = self._checkout.git
+        with locked(self._checkout.control_path("landing.lock")):
+            self._recover()
+            changes = git.changed_files(before, after), git.changed_files(before, after, "--diff-filter=A")
+            if obstacle := self.obstacle(*changes):
+                return obstacle
+            if git.resolve(HEADS + self.name) != before:  # a merge would restore commits that were reset away
+                return f"{self.name} has moved"
+            directory = self._checkout.checked_out_in(self.name)
+            with atomic_write(self._journal) as file:
+                file.write(
+                    msgspec.json.encode(Move(self.name, str(directory) if directory else None, before, after))
+                )
+            try:
+                if directory is None:
+                    git.run("update-ref", "-m", "tessera: fast-forward", HEADS + self.name, after, before)
+                else:
+                    self._checkout.git_in(directory).run(
+                        *("-c", f"branch.{self.name}.mergeOptions=", "merge", "--quiet", "--ff-only"),
+                        *("--no-overwrite-ignore", after),
+                        hooks=True,
+                    )
+            except GitError as error:
+                obstacle = f"git cannot update {self.name}: {error}"
+            self._journal.unlink()
             return obstacle
-        move = Move(self.name, self._checked_out_in(), before, after)
-        if self._repository.commit_of(self.name) != before:  # git would bring back what was reset away
-            return f"{self.name} has moved"
-        if move.folder is None:
-            return self._trouble_of(move, ("update-ref", f"refs/heads/{self.name}", after, before))
-        return self._trouble_of(
-            move, ("merge", "--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore", after)
-        )
 
-    def mend(self) -> bool:
-        """Take back a move that was cut off: its locks, and the files that it had written. False if a git may
-        still be at it.
-        """
+    def recover(self) -> None:
+        """Undo an interrupted fast-forward. Raise `GitKilled` if its git process may still be running."""
+        if self._journal.exists():
+            with locked(self._checkout.control_path("landing.lock")):
+                self._recover()
+
+    @property
+    def _journal(self) -> Path:
+        return self._checkout.control_path("landing.move")
+
+    def _recover(self) -> None:
         if not self._journal.exists():
-            return True
-        repository, move = self._repository, msgspec.json.decode(self._journal.read_bytes(), type=Move)
-        locks = [repository.git_folder / f"refs/heads/{move.branch}.lock"]
-        is_checked_out = move.folder is not None and move.folder == self._checked_out_in()
-        if is_checked_out:
-            own = Path(repository.git("rev-parse", "--absolute-git-dir", cwd=move.folder))
-            locks += [own / f"{name}.lock" for name in ("index", "HEAD", "ORIG_HEAD")]
-        if not git_locks.remove_stale(locks, repository.checkouts()):
-            return False
-        if is_checked_out and repository.commit_of(move.branch) == move.before:
-            self._restore(move)
+            return
+        checkout, move = self._checkout, msgspec.json.decode(self._journal.read_bytes(), type=Move)
+        locks = [checkout.common_dir / f"{HEADS}{move.branch}.lock"]
+        directory = checkout.checked_out_in(move.branch)
+        git = checkout.git_in(directory) if directory and str(directory) == move.directory else None
+        if git is not None and git.git_dir is not None:
+            locks += [git.git_dir / f"{name}.lock" for name in ("index", "HEAD", "ORIG_HEAD")]
+        if not stale_locks.remove(locks, checkout.directories()):
+            raise GitKilled(f"an interrupted update of {move.branch} is still running: try again")
+        if git is not None and checkout.git.resolve(HEADS + move.branch) == move.before:
+            _restore_files(git, move)
         self._journal.unlink()
-        return True
-
-    def push(self, remote: str, *, force: bool) -> None:
-        """Push the branch. Even with `force`, commits that it has never had are not overwritten."""
-        ref = f"refs/heads/{self.name}"
-        options = ["--force-with-lease", "--force-if-includes"] if force else []
-        self._repository.output(
-            "push", "--quiet", *options, "--", remote, f"{ref}:{ref}", seconds=PUSH_SECONDS_MAX
-        )
-
-    def _restore(self, move: Move) -> None:
-        """Put the files back that git had begun to replace. One that somebody has edited since stays."""
-        assert move.folder is not None
-        git = self._repository.git
-        changes = git("diff", "--name-status", "--no-renames", "-z", move.before, move.after).split("\0")
-        for status, name in zip(changes[::2], changes[1::2], strict=False):
-            file = Path(move.folder, name)
-            if os.path.lexists(file) and (status == "D" or not self._is_begun(file, f"{move.after}:{name}")):
-                continue
-            if status == "A":
-                git("update-index", "--force-remove", "--", name, cwd=move.folder)
-                file.unlink(missing_ok=True)
-            else:
-                git("checkout", "--quiet", move.before, "--", f":(literal){name}", cwd=move.folder)
-
-    def _is_begun(self, file: Path, blob: str) -> bool:
-        """Whether a file holds a blob, or its beginning."""
-        if file.is_dir() and not file.is_symlink():
-            return False
-        written = os.fsencode(file.readlink()) if file.is_symlink() else file.read_bytes()
-        return self._repository.output("cat-file", "--filters", blob).startswith(written)
-
-    def _trouble_of(self, move: Move, *commands: tuple[str, ...]) -> str | None:
-        """What git says if it refuses one of these commands. The journal stays if they are cut off."""
-        new, trouble = self._journal.with_suffix(".new"), None
-        new.write_bytes(msgspec.json.encode(move))
-        new.replace(self._journal)
-        try:
-            for command in commands:
-                self._repository.git(*command, cwd=move.folder)
-        except GitFailed as error:
-            trouble = str(error)
-        self._journal.unlink()
-        return trouble
 
     def _is_being_rewritten(self) -> bool:
-        """Meanwhile the branch is checked out nowhere, and `git rebase --abort` would take a landing back."""
-        shared = self._repository.git_folder
-        for own in (shared, *shared.glob("worktrees/*")):
+        """Return True during a rebase or bisect of the branch, whose `--abort` would undo a landing."""
+        for git_dir in (self._checkout.common_dir, *self._checkout.linked_worktrees()):
             for name in ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START"):
                 with suppress(FileNotFoundError):
-                    if (own / name).read_text().strip().removeprefix("refs/heads/") == self.name:
+                    if (git_dir / name).read_text().strip().removeprefix(HEADS) == self.name:
                         return True
         return False
 
-    def _checked_out_in(self) -> str | None:
-        ref = f"refs/heads/{self.name}"
-        return self._repository.git("for-each-ref", "--format=%(worktreepath)", ref) or None
+
+def _restore_files(git: Git, move: Move) -> None:
+    """Restore the files that git had started to replace. A file that the user has edited since stays."""
+    assert move.directory is not None
+    changes = git.fields("diff-tree", "-r", "-z", "--name-status", "--no-renames", move.before, move.after)
+    for status, name in zip(changes[::2], changes[1::2], strict=True):
+        file = Path(move.directory, name)
+        if os.path.lexists(file) and (status == "D" or not _is_prefix_of(git, file, f"{move.after}:{name}")):
+            continue
+        if status == "A":
+            git.run("update-index", "--force-remove", "--", name)
+            file.unlink(missing_ok=True)
+        else:
+            git.succeeds("checkout", "--quiet", move.before, "--", f":(literal){name}")  # fails if sparse
+
+
+def _is_prefix_of(git: Git, file: Path, blob: str) -> bool:
+    """Return True if a file contains a blob, or the beginning of it."""
+    if file.is_dir() and not file.is_symlink():
+        return False
+    written = os.fsencode(file.readlink()) if file.is_symlink() else file.read_bytes()
+    return git.run("cat-file", "--filters", blob).startswith(written)
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - FILES_SHOWN_MAX
+    return ", ".join(names[:FILES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -109,11 +109,15 @@ class Worktree:
         changed = set(self._modified()) - set(self._untouched())
         return bool(changed or self._untracked() or self.staged_files())
 
-    def stage(self) -> None:
+    def stage(self, *, new_files: bool = True) -> None:
         """Stage all changes, except in files that only look modified or that only setup has changed."""
         pathspecs = [".", *(f":(exclude,literal){name}" for name in self._untouched())]
         self.git.run(
-            "add", "--all", "--pathspec-from-file=-", "--pathspec-file-nul", stdin=_joined(pathspecs)
+            "add",
+            "--all" if new_files else "--update",
+            "--pathspec-from-file=-",
+            "--pathspec-file-nul",
+            stdin=_joined(pathspecs),
         )
 
     def staged_files(self) -> list[str]:

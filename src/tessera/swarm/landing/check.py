@@ -1,66 +1,111 @@
-"""The user's command that must pass on the merged state before a branch lands."""
+"""Run the user's check on a commit, in a freshly prepared worktree."""
 
 from __future__ import annotations
 
-import asyncio
-import os
-import signal
-from collections.abc import Callable
-from contextlib import suppress
-from pathlib import Path
-from typing import Final
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from signal import SIGKILL
 
-from tessera.core.process_group import Watchdog
+from tessera.core.file_lock import locked
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git import submodules
+from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.workspace import editable_installs, strays
-from tessera.worker import Context, Failed
-
-OUTPUT_BYTES_MAX: Final = 20_000  # of what it prints: the end
-CANNOT_RUN: Final = (126, 127)  # the shell's exit codes for a program that may not run, or is not there
-
-
-async def run(check: str, repository: Repository, folder: Path, context: Context) -> tuple[int, str]:
-    """Its exit code, and the end of what it printed. It ends with this process, or when the lease is lost."""
-    env = (
-        os.environ | strays.marks(folder) | editable_installs.environment(repository.root, folder, os.environ)
-    )
-    log, leash = repository.folder("landing.log"), Watchdog()
-    try:
-        with log.open("wb") as file:
-            process = await asyncio.create_subprocess_shell(
-                check,
-                cwd=folder,
-                env=env,
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=file,
-                stderr=file,
-                start_new_session=True,
-            )
-        try:
-            leash.hold(process.pid)
-            context.shows_life(_has_grown(log))
-            code = await process.wait()
-        finally:
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
-    finally:
-        leash.stop_watching()
-    await asyncio.to_thread(strays.end_of_worktree, str(folder))
-    if code in (-signal.SIGKILL, 128 + signal.SIGKILL):  # the second is how a shell tells it
-        raise Failed(f"`{check}` was killed, which says nothing about the branch. Is memory short?")
-    with log.open("rb") as file:
-        file.seek(max(0, log.stat().st_size - OUTPUT_BYTES_MAX))
-        return code, file.read().decode(errors="replace").strip()
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import CHECK_WORKTREE
+from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.triage.causes import cause_of
+from tessera.worker import Failed
+from tessera.worker.program import CANNOT_RUN
 
 
-def _has_grown(log: Path) -> Callable[[], bool]:
-    """Tells whether a file has grown since it was asked last."""
-    size = 0
+@dataclass(frozen=True)
+class CheckFailure:
+    """A failure of the check, or of the setup before it."""
 
-    def look() -> bool:
-        nonlocal size
-        before, size = size, log.stat().st_size
-        return size > before
+    headline: str  # for example "`make test` fails"
+    output: str
+    code: int | None = None  # None if setup failed or the check timed out
+    in_setup: bool = False
 
-    return look
+    @property
+    def cannot_run(self) -> bool:
+        """True if the check did not even start."""
+        return self.in_setup or self.code in CANNOT_RUN
+
+    def is_like(self, other: CheckFailure) -> bool:
+        """Return True if both failures appear to have the same cause."""
+        return (self.headline, self.code, cause_of(self.output)) == (
+            other.headline,
+            other.code,
+            cause_of(other.output),
+        )
+
+    def describe(self, where: str) -> str:
+        """Return the failure as text. `where` names what was checked, such as "the merged state"."""
+        ending = "" if self.code is None else f"\n(exit code {self.code})"
+        return f"{self.headline} on {where}:\n\n{self.output}{ending}"
+
+
+class Checker:
+    """Owns the worktree in which branches are merged and checked."""
+
+    def __init__(self, repository: Repository, workspaces: Workspaces) -> None:
+        self._repository = repository
+        self._workspaces = workspaces
+
+    @contextmanager
+    def worktree(self, commit: str) -> Iterator[Worktree]:
+        """Lock the worktree, and yield it with exactly the files of a commit.
+
+        Raise `Blocked` if the worktree cannot be created.
+        """
+        with locked(self._repository.clone.state / "check.lock"):
+            try:
+                worktree = self._reset(commit)
+            except (GitError, OSError) as error:
+                raise Blocked(Kind.SETUP, self._repository.explain_worktree_error(error)) from error
+            yield worktree
+
+    def run(self, commit: str, should_stop: Callable[[], bool] = lambda: False) -> CheckFailure | None:
+        """Run setup, the check and teardown on a commit of the clone. Return None if the commit passes.
+
+        Raises:
+            Stopped: `should_stop` returned True.
+            Blocked: The worktree cannot be created.
+            Failed: The check was killed, which indicates nothing about the commit.
+        """
+        settings = self._repository.landing
+        with self.worktree(commit) as worktree:
+            try:
+                submodules.check_out(worktree, commit)
+                self._workspaces.prepare(worktree, should_stop=should_stop, again=True)
+                if not settings.check:
+                    return None
+                launcher = self._workspaces.launcher(worktree)
+                result = launcher.run(
+                    settings.check, timeout=settings.timeout_seconds, should_stop=should_stop
+                )
+            except SetupFailed as failure:
+                return CheckFailure("setup fails", str(failure), in_setup=True)
+            finally:
+                self._workspaces.release(worktree)
+        if result.timed_out:
+            headline = f"`{settings.check}` does not finish within {settings.timeout_seconds:g} seconds"
+            return CheckFailure(headline, result.output)
+        if result.code in (-SIGKILL, 128 + SIGKILL):  # a shell reports the signal as the second code
+            raise Failed(f"`{settings.check}` was killed, perhaps because the machine ran out of memory")
+        return CheckFailure(f"`{settings.check}` fails", result.output, result.code) if result.code else None
+
+    def _reset(self, commit: str) -> Worktree:
+        worktrees = self._repository.worktrees
+        if (worktree := worktrees.find(CHECK_WORKTREE)) is not None:
+            self._workspaces.release(worktree)  # the last check may have been killed
+            with suppress(GitError):
+                worktree.repair_link()
+                worktree.reset(commit)
+                worktree.git.run("clean", "--quiet", "-ffdx")
+                return worktree
+            worktrees.discard(worktree)
+        return worktrees.add(CHECK_WORKTREE, commit)

@@ -1,4 +1,4 @@
-"""What one lease of a task leaves for the next: where the work is, and what people have allowed."""
+"""The checkpoint that one lease of a task leaves for the next: where the work is, and what was approved."""
 
 from __future__ import annotations
 
@@ -7,54 +7,64 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import Struct
 
-from tessera.swarm.git.repository import Worktree
+from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners.permissions import ALLOW, REFUSE, Request
 
 if TYPE_CHECKING:
     from tessera.queue.models import Lease
+    from tessera.worker import Context
 
 
 class Finished(Struct, frozen=True):
-    """Work that only has to be handed in."""
+    """Work that is committed and only has to be submitted."""
 
     answer: str
     commit: str
+    message: str = ""
 
 
 class Checkpoint(Struct):
-    """A task's checkpoint."""
+    """The state of an attempt. Field names are stored, so they must not change."""
 
     program: str
-    session: str  # empty if there is no conversation that can go on
-    worktree: Worktree
-    failures: int  # of the task so far: one more, and the next attempt begins anew
-    parks: int  # of the task when the conversation last went on: later ones have answers that are new to it
-    asked: Request | None = None  # what the park after that asks to be allowed
-    decided: dict[str, str] = {}
-    children: int = 0  # whose work the worktree has begun with
+    session: str  # empty if there is no conversation to resume
+    worktree: TaskBranch
+    failures: int  # the task's count when the attempt began; after another failure a new attempt begins
+    parks: int  # the task's count when the agent was last prompted; later answers are new to the agent
+    asked: Request | None = None  # the permission request for which the task is parked
+    decided: dict[str, str] = {}  # people's decisions, by the request's key
+    children: int = 0  # how many child tasks' work the worktree started with
     account: str | None = None
     finished: Finished | None = None
-    other_bases: list[str] = []  # that merged work began from, and the worktree's base lacks
+    other_bases: list[str] = []  # see `Work`
+    includes: list[str] = []  # see `Work`
+    model: str | None = None
+    answer: str | None = None  # the agent is done, but a setup problem kept its work from being committed
+    rejected: str | None = None  # the commit that a hook or the file size limit rejected
 
     def take_answers(self, lease: Lease) -> list[str]:
-        """What people have answered since, in words for the agent. What they have allowed is noted."""
-        told = []
+        """Record people's new decisions, and return all new answers as sentences for the agent."""
+        sentences = []
         for given in lease.inputs:
             if given.park <= self.parks:
                 continue
             if self.asked is not None and given.park == self.parks + 1:
                 self.decided[self.asked.key] = ALLOW if given.input == ALLOW else REFUSE
                 verb = "allowed" if given.input == ALLOW else "refused"
-                told.append(f"A person has {verb} what you asked for: {self.asked.what}")
+                sentences.append(f"A person has {verb} what you asked for: {self.asked.what}")
             else:
-                told.append(f"A person has answered: {msgspec.json.encode(given.input).decode()}")
+                sentences.append(f"A person has answered: {msgspec.json.encode(given.input).decode()}")
         self.asked, self.parks = None, lease.parks
-        return told
+        return sentences
+
+    def save(self, context: Context) -> None:
+        """Store the checkpoint durably."""
+        context.checkpoint(msgspec.to_builtins(self))
 
 
-def read(saved: Any) -> Checkpoint | None:
-    """What the holder before has saved; None if there was none, or it was no agent."""
+def read(stored: Any) -> Checkpoint | None:
+    """Decode a task's checkpoint. Return None if there is none, or if it was not written by this module."""
     try:
-        return msgspec.convert(saved, Checkpoint)
+        return msgspec.convert(stored, Checkpoint)
     except msgspec.ValidationError:
         return None

@@ -1,11 +1,14 @@
-"""What is the same for each task on a repository, whoever works on it: a branch, a budget, and a result."""
+"""The steps that every task on a repository goes through, whichever kind of agent works on it."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -14,282 +17,349 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.queue.models import Lease
-from tessera.swarm.git import submodules
-from tessera.swarm.git.repository import GitFailed, GitKilled, Repository, Worktree
-from tessera.swarm.git.worktrees import Worktrees
-from tessera.swarm.landing import handler as landing
-from tessera.swarm.runners import checkpoint, commit_check, task_prompt
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import TaskBranch, name_of
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.runners import checkpoint, commit_check, earlier_work, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
-from tessera.swarm.runners.checkpoint import Checkpoint, Finished
+from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.permissions import ANSWER_SCHEMA, REFUSE, Request
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import is_limit, limited_until
-from tessera.worker import Context, Failed, Park, Release
+from tessera.swarm.runners.work import Work, title_of
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.worker import Context, Failed, Park, Release, Stopped
+from tessera.worker.command_handler import lease_environment
 
-FOLDERS: Final = "tessera-agent."  # how the names of private directories begin
+SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
 PROGRESS_CHARS_MAX: Final = 200
-SAVED_ANSWER_CHARS_MAX: Final = 8_000  # a checkpoint has 64 KiB
+SETUP_RETRY_SECONDS: Final = 10.0
 
 
-class Trouble(Exception):
-    """The program has failed. The text is why, as far as it says: it may be a limit of its account."""
+class ProgramError(Exception):
+    """The agent program failed. The message is the program's own, and may describe a usage limit."""
 
 
 @dataclass(frozen=True)
 class Settings:
-    """How tasks are worked on."""
+    """A worker's spec, and the services that its handler uses."""
 
-    name: str  # of the program
+    spec: WorkerSpec
     repository: Repository
-    base: str  # the branch that each attempt begins from
-    prompt: str
-    lands: bool
-    budget: TaskBudget
+    workspaces: Workspaces
     limits: AgentLimits
-    store_env: Mapping[str, str]  # in which a command finds the store
+    store_env: Mapping[str, str]  # variables with which a command finds the store
     say: Callable[[str], object]
     runtime: Runtime
 
 
-class WorktreeHandler(ABC):
-    """Works on a lease in a worktree. The output has the last words, the branch, its commits and its diff."""
+class TaskHandler(ABC):
+    """Gives each task a branch and a prepared worktree, runs an agent there, and commits the result."""
 
-    rules: ClassVar[str]  # the end of a task's first prompt
-    continues_work: ClassVar[bool] = True  # whether it can go on from work that was cut off
-    keeps_worktree: ClassVar[bool] = False  # of a task that waits or was given back
+    rules: ClassVar[str]  # the last section of a task's first prompt
+    continues_work: ClassVar[bool] = True  # the agent can continue from the files of an interrupted attempt
+    keeps_worktree: ClassVar[bool] = False  # the worktree stays while the task is parked or released
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, program: str) -> None:
+        """`program` is the name of the agent program, for checkpoints and commit trailers."""
+        assert settings.spec.agents is not None
         self._settings = settings
+        self._block = settings.spec.agents
+        self._program = program
         self._repository = settings.repository
-        self._worktrees = Worktrees(settings.repository, settings.say)
+        self._workspaces = settings.workspaces
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
-        """What came of the lease."""
+        """Work on a task and return its output, or an outcome that parks or releases it."""
         limits = self._settings.limits
         try:
             outcome = await self._attempt(lease, context)
         except GitKilled:
             return Release(1)
-        except (GitFailed, Failed) as error:
+        except Blocked as blocked:
+            summary = f"blocked: {_title(context)}"
+            return await asyncio.to_thread(blockers.report, context, blocked, summary, self._settings.say)
+        except (GitError, Failed) as error:
             limits.failed(lease.task_id, str(error))
-            raise Failed(f"git: {error}" if isinstance(error, GitFailed) else str(error)) from error
+            raise Failed(f"git: {error}" if isinstance(error, GitError) else str(error)) from error
         finally:
             limits.look_again()
         if not isinstance(outcome, Park | Release):
             limits.succeeded()
         return outcome
 
+    # What subclasses provide or override
+
     @abstractmethod
     async def _work(
-        self, context: Context, saved: Checkpoint, prompt: str, used: Used
+        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
     ) -> str | Request | None:
-        """Have the work done. Returns the last words, or what a person has to allow first, or None if the
-        task is to be given back. Raises `Trouble`. `used` is what the task has used before.
+        """Run the agent. `used` is what the task has cost so far.
+
+        Return the agent's final message, a request that a person must approve first, or None to release the
+        task. Raise `ProgramError` if the program fails.
         """
 
-    def _goes_on(self, saved: Checkpoint, lease: Lease) -> bool:
-        """Whether this lease goes on with that conversation, in its worktree."""
+    def _can_resume(self, saved: Checkpoint) -> bool:
+        """Return True if this handler can resume the checkpoint's conversation."""
         return False
 
     def _budget(self, saved: Checkpoint) -> TaskBudget:
-        return self._settings.budget
+        return TaskBudget(self._block.task_usd, self._block.task_tokens)
 
-    def _new_worktree(self, lease: Lease) -> Worktree:
-        return self._worktrees.begin(lease.task_id, lease.attempts, self._settings.base)
+    def _shared_worktree(self) -> Worktree | None:
+        """Return the worktree that all tasks of this handler use, or None if each gets a new one."""
+        return None
 
-    def _leave(self, worktree: Worktree, message: str) -> None:
-        """Commit what is left, and let go of the branch."""
-        self._worktrees.put_away(worktree.path, message)
+    def _environment(self, worktree: Worktree, scratch: Path) -> dict[str, str]:
+        """Return the variables that give an agent the store, and git hooks that enforce path locks."""
+        return {
+            **self._settings.store_env,
+            **commit_check.environment(worktree, scratch / "hooks", os.environ),
+        }
+
+    # One lease
 
     async def _attempt(self, lease: Lease, context: Context) -> Any:
-        before = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
-        told = [] if before is None else before.take_answers(lease)
-        if before is not None and await asyncio.to_thread(self._is_finished, before, lease):
-            return await asyncio.to_thread(self._output, context, before)
-        if before is not None and await asyncio.to_thread(self._goes_on, before, lease):
-            saved, prompt = before, task_prompt.again(lease, told)
+        previous = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
+        news = [] if previous is None else previous.take_answers(lease)
+        if previous is not None and await asyncio.to_thread(self._is_finished, previous, lease):
+            return await asyncio.to_thread(self._output, context, previous)
+        kept = await asyncio.to_thread(self._resumable_worktree, previous, lease, news) if previous else None
+        if previous is not None and kept is not None:
+            saved, worktree = previous, kept
         else:
-            saved, prompt = await asyncio.to_thread(self._begin, lease, context, before)
-        waits = False  # for a later lease, without a failure
+            saved, worktree, news = await asyncio.to_thread(self._begin, context, previous)
+        is_resumed, keep = kept is not None, False
         try:
-            outcome = await self._outcome(context, saved, prompt)
-            waits = isinstance(outcome, Park | Release)
+            news += await asyncio.to_thread(self._prepare, context, saved, worktree, is_resumed)
+            prompt = (
+                task_prompt.resumed(lease, news) if is_resumed else self._first_prompt(context, saved, news)
+            )
+            outcome = await self._run_agent(context, saved, worktree, prompt)
+            keep = self.keeps_worktree and isinstance(outcome, Park | Release)
             return outcome
-        except (asyncio.CancelledError, GitKilled):
-            waits = not context.lost and saved.finished is None
+        except (asyncio.CancelledError, GitKilled, Stopped, Blocked):
+            can_continue = saved.answer is not None or (self.keeps_worktree and bool(saved.session))
+            keep = can_continue and not context.lost and saved.finished is None
             raise
         finally:
-            if not (waits and self.keeps_worktree):
-                await asyncio.to_thread(self._put_away, saved.worktree, f"Unfinished: {_title(context)}")
+            if not keep:
+                await asyncio.to_thread(
+                    self._leave, worktree, saved.worktree, f"Unfinished: {_title(context)}"
+                )
 
-    async def _outcome(self, context: Context, saved: Checkpoint, prompt: str) -> Any:
+    async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
+        if saved.answer is not None:
+            return await asyncio.to_thread(self._finish, context, saved, worktree, saved.answer)
         used = await asyncio.to_thread(used_by, context.store, context.lease.task_id)
-        over = self._budget(saved).question(saved.decided, used)
-        if over is not None and saved.decided.get(over.key) == REFUSE:
-            raise Failed(f"a person has refused to spend {over.what}")
+        over_budget = self._budget(saved).question(saved.decided, used)
+        if over_budget is not None and saved.decided.get(over_budget.key) == REFUSE:
+            raise Failed(f"a person has refused to spend {over_budget.what}")
         try:
-            said = over or await self._work(context, saved, prompt, used)
-        except Trouble as trouble:
-            return await asyncio.to_thread(self._after_trouble, saved, str(trouble))
-        if said is None or not await asyncio.to_thread(is_held, context):  # the agent has parked or split it
-            return Release()
-        if isinstance(said, Request):
-            return await asyncio.to_thread(self._ask, context, saved, said)
-        if is_limit(said):
-            return await asyncio.to_thread(self._after_trouble, saved, said)
-        return await asyncio.to_thread(self._finish, context, saved, said)
+            reply = over_budget or await self._work(context, saved, worktree, prompt, used)
+        except ProgramError as error:
+            return await asyncio.to_thread(self._pause_or_fail, saved, str(error))
+        if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
+            return Release()  # the worker is stopping, or the agent has parked or split the task
+        if isinstance(reply, Request):
+            return await asyncio.to_thread(self._ask, context, saved, reply)
+        if is_limit(reply):
+            return await asyncio.to_thread(self._pause_or_fail, saved, reply)
+        return await asyncio.to_thread(self._finish, context, saved, worktree, reply)
 
-    # Before
+    # Before the agent runs
 
     def _is_finished(self, saved: Checkpoint, lease: Lease) -> bool:
-        """Whether the lease before this one ended between the last commit and the result."""
+        """Return True if the previous lease ended after the final commit, and that commit is available."""
         if saved.finished is None or saved.failures != lease.failures:
             return False
-        if not self._repository.succeeds("cat-file", "-e", "--", saved.finished.commit):
-            return False  # that was in another clone
-        self._worktrees.put_away_all(lease.task_id)
-        return True
+        self._remove_worktrees(lease.task_id)
+        return self._repository.obtain(saved.finished.commit)
 
-    def _begin(self, lease: Lease, context: Context, before: Checkpoint | None) -> tuple[Checkpoint, str]:
-        """A new branch for this attempt, and the first prompt."""
-        settings, repository = self._settings, self._repository
-        earlier = self._worktrees.branches_of(lease.task_id)
-        if before is not None:
-            cut_off = [before.worktree.branch] if before.failures == lease.failures else []
-        else:  # the agent may have saved a checkpoint of its own
-            cut_off = [] if context.handover.checkpoint is None or lease.failures else earlier[-1:]
-        own = [(name, name) for name in cut_off if name in earlier and self.continues_work]
-        worktree = self._new_worktree(lease)
-        others = _work_before(lease)
-        commits = [*own, *((name, work["commit"]) for name, work in others)]
-        conflicts, unmerged = self._merge_all(worktree, commits)
-        bases = {base for _, work in others for base in landing.bases_of(work)}
-        if own and before is not None:
-            bases |= {before.worktree.base, *before.other_bases}
-        prompt = task_prompt.first(
-            lease,
-            context.handover,
-            worktree,
-            self.rules,
-            own=settings.prompt,
-            conflicts=conflicts,
-            begun=bool(own),
-            earlier=earlier[-1] if earlier and lease.failures and not own else "",
-            error=context.store.task(lease.task_id).last_error if lease.failures else None,
-            unmerged=unmerged,
+    def _resumable_worktree(self, saved: Checkpoint, lease: Lease, news: list[str]) -> Worktree | None:
+        """Return the worktree in which the attempt continues, or None if a new attempt must begin."""
+        is_same_attempt = (saved.failures, saved.children) == (lease.failures, len(lease.children))
+        if not is_same_attempt or not (saved.answer is not None or self._can_resume(saved)):
+            return None
+        worktree = self._repository.worktrees.find(Path(saved.worktree.path).name)
+        if (
+            worktree is None
+            or worktree.is_empty()
+            or self._repository.worktrees.task_of(worktree) != lease.task_id
+        ):
+            return None
+        worktree.repair_link()
+        if saved.worktree.path != str(worktree.path):
+            saved.worktree = msgspec.structs.replace(saved.worktree, path=str(worktree.path))
+            news.append(f"Your worktree has moved to {worktree.path}. Work only there from now on.")
+        return worktree
+
+    def _begin(self, context: Context, previous: Checkpoint | None) -> tuple[Checkpoint, Worktree, list[str]]:
+        """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt."""
+        lease, repository = context.lease, self._repository
+        try:
+            base = repository.starting_point()
+        except GitError as error:
+            raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
+        works = earlier_work.needed_by(lease, repository, base)
+        try:
+            self._remove_worktrees(lease.task_id)
+            earlier = repository.branches.of_task(name_of(lease.task_id))
+            repository.clone.refresh()
+            worktree, place = repository.worktrees.begin(
+                lease.task_id, lease.attempts, base, self._shared_worktree()
+            )
+        except (GitError, OSError) as error:
+            raise Blocked(
+                Kind.SETUP, repository.explain_worktree_error(error), SETUP_RETRY_SECONDS
+            ) from error
+        interrupted = self._interrupted_work(context, previous, earlier)
+        rejected = previous.rejected if previous is not None and interrupted is None else None
+        merged = earlier_work.merge(
+            repository, worktree, base, [*filter(None, [interrupted]), *works], rejected
         )
+        situation = merged.situation
+        if interrupted is not None:
+            situation.append(task_prompt.unfinished_work(place))
+        elif earlier and lease.failures and not rejected:
+            branch = next(reversed(earlier))
+            situation.append(f"An earlier attempt failed. Its work is on the branch {branch}.")
+        if lease.failures and (error_text := context.store.task(lease.task_id).last_error):
+            situation.append(task_prompt.quoted("The last attempt failed with:", error_text))
         saved = Checkpoint(
-            settings.name,
-            "",
-            worktree,
-            lease.failures,
-            lease.parks,
+            program=self._program,
+            session="",
+            worktree=place,
+            failures=lease.failures,
+            parks=lease.parks,
             children=len(lease.children),
-            decided={} if before is None else before.decided,
-            account=settings.limits.account,
-            other_bases=[one for one in bases if not repository.has_commit(one, in_branch=worktree.base)],
+            decided={} if previous is None else previous.decided,
+            account=self._settings.limits.account,
+            other_bases=merged.other_bases,
+            includes=[
+                commit for commit in merged.includes if not interrupted or commit != interrupted.commit
+            ],
+            model=self._block.model,
         )
-        save(context, saved)
-        return saved, prompt
+        saved.save(context)
+        return saved, worktree, situation
 
-    def _merge_all(self, worktree: Worktree, commits: list[tuple[str, str]]) -> tuple[list[str], list[str]]:
-        """Merge named commits up to the first conflict. Returns its files, and the commits after it."""
-        for place, (name, commit) in enumerate(commits):
-            if conflicts := self._repository.merge(commit, cwd=worktree.path, message=f"Begin with {name}"):
-                return conflicts, [later for _, later in commits[place + 1 :]]
-        return [], []
+    def _interrupted_work(
+        self, context: Context, previous: Checkpoint | None, earlier: Mapping[str, str]
+    ) -> Work | None:
+        """Return the work of this task's last attempt if that was interrupted rather than failed."""
+        if not self.continues_work or not earlier:
+            return None
+        if previous is not None:
+            branch = previous.worktree.branch
+            if previous.failures != context.lease.failures or branch not in earlier:
+                return None
+            base, others = previous.worktree.base, tuple(previous.other_bases)
+            work = Work(branch, earlier[branch], base, others, tuple(previous.includes))
+        elif context.handover.checkpoint is not None and not context.lease.failures:
+            work = Work(*list(earlier.items())[-1])  # the agent replaced the checkpoint with its own
+        else:
+            return None
+        return work if self._repository.clone.import_commit(work.commit) else None
 
-    # After
+    def _prepare(
+        self, context: Context, saved: Checkpoint, worktree: Worktree, is_resumed: bool
+    ) -> list[str]:
+        """Prepare the workspace, and return notes for the prompt.
+
+        If setup fails on the plain target, the task is blocked. If it fails with the task's earlier work,
+        that work may be the cause, so the agent is told.
+        """
+        has_work = is_resumed or worktree.head() != saved.worktree.base or bool(worktree.staged_files())
+        if self._settings.spec.workspace.setup:
+            context.progress("preparing the workspace")
+        context.shows_life(lambda: True)  # setup has its own time limit
+        try:
+            self._workspaces.prepare(
+                worktree,
+                env=lease_environment(context.lease),
+                should_stop=lambda: context.lost or context.stopping,
+                again=self._shared_worktree() is not None,
+            )
+        except SetupFailed as failure:
+            if not has_work:
+                raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
+            return [
+                task_prompt.quoted(
+                    "Your worktree's setup failed, perhaps because of its changes:", str(failure)
+                )
+            ]
+        finally:
+            context.shows_life(lambda: False)
+        if saved.answer is None:
+            blockers.resolve(context)
+        return []
+
+    def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
+        return task_prompt.first(
+            context.lease, context.handover, saved.worktree, self.rules, self._block.prompt, situation
+        )
+
+    # After the agent has run
 
     def _ask(self, context: Context, saved: Checkpoint, request: Request) -> Park:
-        """Let the task wait for a person, and save what the answer will be about."""
+        """Park the task until a person decides on a request."""
         saved.asked = request
-        save(context, saved)
-        task_id = context.lease.task_id
-        self._settings.say(f"{task_id} waits for an answer (`tessera questions`): {request.question}")
+        saved.save(context)
+        self._settings.say(f"needs an answer (`tessera questions`): {_title(context)}: {request.question}")
         return Park(request.question, input_schema=ANSWER_SCHEMA)
 
-    def _after_trouble(self, saved: Checkpoint, said: str) -> Release:
-        """Raises the failure, unless the account has reached a limit: then the task is given back, its
-        conversation goes on later, and nobody who uses the account claims anything until then.
-        """
+    def _pause_or_fail(self, saved: Checkpoint, error: str) -> Release:
+        """Pause the account and release the task if `error` is a usage limit. Otherwise raise `Failed`."""
         now_us = self._settings.runtime.now_us()
-        until_us = next(
-            (at for part in (said, *said.splitlines()) if (at := limited_until(part, now_us))), None
-        )
+        limits = (limited_until(part, now_us) for part in (error, *error.splitlines()))
+        until_us = next(filter(None, limits), None)
         if until_us is None:
-            raise Failed(said)
+            raise Failed(error)
         seconds = (until_us - now_us) / SECOND_US
-        if self._settings.limits.pause_account(seconds, said.strip(), saved.account):
+        if self._settings.limits.pause_account(seconds, error.strip(), saved.account):
             self._settings.say(
-                f"{saved.program} has reached a limit of its account: {said.strip()}\nNothing"
-                f" is claimed with it until {rfc3339(until_us)[:16]} UTC. No task has failed by it"
+                f"{saved.program} has reached its account's usage limit: {error.strip()}\n"
+                f"It takes no tasks until {rfc3339(until_us)[:16]} UTC. This does not count as a failure."
             )
         return Release(seconds)
 
-    def _finish(self, context: Context, saved: Checkpoint, answer: str) -> dict[str, Any]:
-        """Commit what is left, and tell what there is."""
-        repository, worktree, lease = self._repository, saved.worktree, context.lease
-        if marks := repository.marks_left(worktree):
-            raise Failed(f"the marks of a merge are left in {', '.join(marks)}")
-        last = task_prompt.last_line(answer)
-        if last.startswith(task_prompt.FAILED):
-            raise Failed(last.removeprefix(task_prompt.FAILED).strip(" *") or answer)
-        if why := submodules.why_files_cannot_land(repository, worktree.path):
-            raise Failed(why)
-        repository.git("add", "--all", cwd=worktree.path)
-        files = repository.staged(worktree.path)
-        if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
-            raise Failed(f"the agent has changed what it may not: {why}")
-        repository.save(worktree.path, f"{_title(context)}\n\nTask: {lease.task_id}")
-        saved.finished = Finished(answer, repository.git("rev-parse", "HEAD", cwd=worktree.path))
-        if saved.finished.commit == worktree.base and (ignored := repository.ignored_in(worktree.path)):
-            self._settings.say(
-                f"{lease.task_id} has written only files that git ignores, such as {ignored[0]}"
-            )
-        if len(answer) <= SAVED_ANSWER_CHARS_MAX:
-            save(context, saved)
+    def _finish(self, context: Context, saved: Checkpoint, worktree: Worktree, answer: str) -> dict[str, Any]:
+        launcher = self._workspaces.launcher(worktree)
+        run = partial(
+            launcher.run,
+            timeout=self._settings.spec.workspace.timeout_seconds,
+            should_stop=lambda: context.lost,
+        )
+        context.shows_life(lambda: True)  # hooks and pushes have their own time limits
+        results.finish(self._repository, worktree, context, saved, answer, run, self._settings.say)
         return self._output(context, saved)
 
     def _output(self, context: Context, saved: Checkpoint) -> dict[str, Any]:
-        assert saved.finished is not None
-        store, lease = context.store, context.lease
-        work = self._repository.work_in(saved.worktree, saved.finished.commit)
-        if work is None:
-            return {"answer": saved.finished.answer, "branch": None}
-        if self._settings.lands:
-            alone = commit_check.alone_of(store, lease.task_id)
-            landing.hand_over(store, landing.queue_for(lease.queue), lease.task_id, _title(context), alone)
-        bases = {landing.OTHER_BASES: sorted(saved.other_bases)} if saved.other_bases else {}
-        return {"answer": saved.finished.answer, **msgspec.to_builtins(work), **bases}
+        return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
 
-    def _put_away(self, worktree: Worktree, message: str) -> None:
-        """Leave a worktree whose work is over. Its branch goes if there is nothing on it."""
-        self._leave(worktree, message)
-        self._repository.drop_branch(worktree.branch, landed_in=worktree.base)
+    def _leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:
+        """Save what is left in a worktree and leave it. Delete its branch if that has no commits."""
+        try:
+            if self._shared_worktree() is None:
+                self._workspaces.remove(worktree, message)
+            else:
+                self._repository.worktrees.detach(worktree, message)
+            self._repository.branches.delete(place.branch, if_part_of=place.base)
+        except (GitError, GitKilled, OSError) as error:  # this must not replace the task's outcome
+            self._settings.say(f"warning: kept the worktree {worktree.path}: {error}")
 
-
-def save(context: Context, saved: Checkpoint) -> None:
-    """Keep the checkpoint in the store."""
-    context.checkpoint(msgspec.to_builtins(saved))
-
-
-def is_held(context: Context) -> bool:
-    """Whether the lease is still this worker's, renewed or not."""
-    task = context.store.task(context.lease.task_id)
-    return task.state == "leased" and task.attempts == context.lease.attempts
+    def _remove_worktrees(self, task_id: str) -> None:
+        """Save and remove the worktrees of a task's earlier attempts."""
+        for worktree in self._repository.worktrees.of_task(task_id):
+            self._workspaces.remove(worktree, f"Unfinished work on {task_id}")
 
 
 def _title(context: Context) -> str:
-    return context.handover.title or context.lease.task_id
-
-
-def _work_before(lease: Lease) -> list[tuple[str, dict[str, Any]]]:
-    """Work that this one begins with, by name: that of tasks that it depends on, and what could not land."""
-    came_back = task_prompt.parted(lease.brief)[1]
-    named = [(one.task_id, one.output) for one in (*lease.dependencies, *lease.children)]
-    return [
-        (name, work)
-        for name, work in (*named, (came_back.get("branch", ""), came_back))
-        if isinstance(work, dict) and isinstance(work.get("commit"), str)
-    ]
+    return title_of(context.handover.title, context.lease.brief) or context.lease.task_id

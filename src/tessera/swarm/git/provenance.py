@@ -1,0 +1,42 @@
+"""Find out whether a task's commit has landed, even if it was squashed or rebased.
+
+A squashed or rebased commit is not an ancestor of the target. Its replacement therefore names it in a
+trailer. The target's history alone then shows what has landed, on any machine and after any crash.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tessera.swarm.git.command import Git
+
+SOURCE_TRAILER: Final = "Source-Commit"
+_SOURCE: Final = re.compile(rf"^{SOURCE_TRAILER}: ([0-9a-f]+)$", re.MULTILINE)
+
+
+def replacements(git: Git, tip: str, *since: str) -> dict[str, str]:
+    """Map each squashed or rebased commit to its replacement in the history of `tip`.
+
+    The history of the commits `since` is not searched. Those commits need not exist.
+    """
+    entries = git.fields(
+        *("log", "-z", "--format=%H%n%B", "--fixed-strings", f"--grep={SOURCE_TRAILER}: "),
+        *("--ignore-missing", tip, *(f"^{commit}" for commit in since), "--"),
+    )
+    return {source: entry.partition("\n")[0] for entry in entries for source in _SOURCE.findall(entry)}
+
+
+def landed_as(git: Git, commit: str, tip: str, *since: str) -> str | None:
+    """Return the commit that brought `commit` into the history of `tip`, or None if it has not landed.
+
+    `since` are commits that predate the work, such as its base. They only shorten the search.
+    """
+    if not git.is_ancestor(commit, tip):
+        return replacements(git, tip, commit, *since).get(commit)
+    descendants = set(git.text("rev-list", "--ancestry-path", f"{commit}..{tip}", "--").split())
+    mainline = git.text("rev-list", "--first-parent", "--parents", f"{commit}..{tip}", "--").splitlines()
+    for merge, *parents in map(str.split, reversed(mainline)):
+        if merge in descendants:
+            return commit if parents[0] == commit else merge
+    return commit

@@ -1,0 +1,175 @@
+"""Where checked commits go: the user's local branch, or the remote's branch and then the local one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.config import Workspace
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.remote import Remote
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.target_branch import TargetBranch
+from tessera.swarm.landing.check import Checker
+from tessera.swarm.landing.history import History
+from tessera.swarm.runners.work import Work
+from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.worker import Failed
+
+
+@dataclass(frozen=True)
+class Base:
+    """The state of the target at one moment."""
+
+    commit: str  # what to build on; with a remote, this includes the user's unpushed commits
+    tip: str | None  # where the destination's branch is; None if the remote does not have the branch yet
+
+
+class Destination:
+    """The target branch in the user's repository."""
+
+    pushed_to: str | None = None
+
+    def __init__(self, repository: Repository, say: Callable[[str], object]) -> None:
+        self._repository = repository
+        self._branch = TargetBranch(repository.checkout, repository.target)
+        self._say = say
+
+    def base(self) -> Base:
+        """Return the target's current state. May raise `Blocked`."""
+        self._branch.recover()
+        commit = self._repository.local_target()
+        return Base(commit, commit)
+
+    def require_clear(self, before: str, after: str) -> None:
+        """Raise `Blocked` if the user's changes are in the way of the changes between two commits."""
+        git = self._repository.clone.git
+        changes = git.changed_files(before, after), git.changed_files(before, after, "--diff-filter=A")
+        if obstacle := self._branch.obstacle(*changes):
+            raise Blocked(Kind.CHECKOUT, obstacle)
+
+    def advance(self, base: Base, commit: str) -> bool:
+        """Move the target from `base` to a checked commit. Return False if the target has moved meanwhile."""
+        self._repository.clone.export_commit(commit)
+        obstacle = self._branch.fast_forward(base.commit, commit)
+        if obstacle is not None and self._repository.local_target() == base.commit:
+            raise Blocked(Kind.CHECKOUT, obstacle)
+        return obstacle is None
+
+    def forget(self, works: Sequence[Work]) -> None:
+        """Remove what was kept so that this work could land."""
+
+    def sync_checkout(self) -> None:
+        """Fast-forward the user's branch to what other machines have landed, or explain why not."""
+
+
+class RemoteDestination(Destination):
+    """The target branch on the remote. The user's branch follows it whenever that is a fast-forward."""
+
+    def __init__(self, repository: Repository, remote: Remote, say: Callable[[str], object]) -> None:
+        super().__init__(repository, say)
+        self._remote = remote
+        self._name = f"{repository.target} on {remote.label}"
+        self._merged: dict[tuple[str, str], str] = {}  # the last merge of the remote and the local branch
+        self._last_warning = ""
+        self.pushed_to = remote.label
+
+    def base(self) -> Base:
+        """Fetch, and return the remote's state together with the user's unpushed commits."""
+        repository, target = self._repository, self._repository.target
+        self._branch.recover()
+        local = (
+            repository.local_target()
+        )  # read first, so that a concurrent landing cannot make it look ahead
+        tip, git = self._fetch(), repository.clone.git
+        if tip is None or repository.replaces_remote(local, tip):
+            return Base(local, tip)
+        if git.is_ancestor(local, tip):
+            return Base(tip, tip)
+        if self._remote.dropped_commits(target, local, tip):
+            raise Blocked(
+                Kind.CHECKOUT,
+                f"{self._name} was rewritten, and your {target} still has commits that were removed there."
+                f" On {target}, run: git pull --rebase {self._remote.label} {target}",
+            )
+        return Base(local if git.is_ancestor(tip, local) else self._merge(tip, local), tip)
+
+    def require_clear(self, before: str, after: str) -> None:
+        """Do nothing: the user's changes cannot be in the way of a push."""
+
+    def advance(self, base: Base, commit: str) -> bool:
+        """Push a checked commit. Return False if the remote has moved, and raise `Failed` if it refuses."""
+        if base.commit != base.tip and self.base() != base:  # the user may have withdrawn an unpushed commit
+            return False
+        try:
+            self._remote.push(commit, self._repository.target, replacing=base.tip)
+        except GitError as error:
+            tip = self._fetch()
+            if tip == base.tip:
+                raise Failed(
+                    f"the push to {self._name} was rejected, so nothing has landed:\n{error}"
+                ) from error
+            if tip is None or not self._repository.clone.git.is_ancestor(commit, tip):
+                return False
+        self._follow(commit)
+        return True
+
+    def forget(self, works: Sequence[Work]) -> None:
+        """Delete the remote's refs for work that has landed."""
+        self._remote.delete_work({commit for work in works for commit in (work.commit, *work.includes)})
+
+    def sync_checkout(self) -> None:
+        """Fetch, and fast-forward the user's branch if possible."""
+        try:
+            if tip := self._fetch():
+                self._follow(tip)
+        except Blocked as blocked:
+            self._say(f"warning: {blocked}")
+
+    def _fetch(self) -> str | None:
+        try:
+            return self._remote.fetch(self._repository.target)
+        except GitError as error:
+            raise Blocked(Kind.REMOTE, f"cannot fetch {self._name}: {error}") from error
+
+    def _follow(self, tip: str) -> None:
+        repository, target = self._repository, self._repository.target
+        local, git = repository.local_target(), repository.checkout.git
+        if git.is_ancestor(tip, local):
+            return
+        if not git.is_ancestor(local, tip):
+            obstacle: str | None = "it has commits that were not pushed"
+        elif repository.replaces_remote(local, tip):
+            obstacle = "you have reset it"
+        elif (obstacle := self._branch.fast_forward(local, tip)) is None:
+            self._remote.track(target, tip)
+        if obstacle is not None and obstacle != self._last_warning:
+            self._say(
+                f"your {target} was not updated: {obstacle}. Then: git pull {self._remote.label} {target}"
+            )
+        self._last_warning = obstacle or ""
+
+    def _merge(self, tip: str, local: str) -> str:
+        """Merge the user's unpushed commits with the remote's new ones."""
+        repository, target = self._repository, self._repository.target
+        if (tip, local) not in self._merged:
+            checker = Checker(repository, Workspaces(repository, Workspace(), self._say))
+            with checker.worktree(tip) as worktree:
+                if conflicts := worktree.merge(local):
+                    raise Blocked(
+                        Kind.CHECKOUT,
+                        f"your unpushed commits conflict with {self._name} in {', '.join(conflicts)}."
+                        f" On {target}, run: git pull --rebase {self._remote.label} {target}",
+                    )
+                tree = worktree.git.text("write-tree")
+            message = f"Merge local commits into {target}\n"
+            self._merged = {(tip, local): History(repository, self._say).commit(tree, [tip, local], message)}
+        return self._merged[tip, local]
+
+
+def for_repository(repository: Repository, say: Callable[[str], object]) -> Destination:
+    """Return the destination that the repository's landing settings describe."""
+    if repository.remote is None:
+        return Destination(repository, say)
+    return RemoteDestination(repository, repository.remote, say)

@@ -1,0 +1,150 @@
+"""Build the commits that add a branch to the target, as a merge, a squash or a rebase."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git import provenance, submodules
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
+from tessera.swarm.landing.outcomes import NeedsChanges
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.runners.commit_message import compose, trailers_of, with_trailers
+
+FILES_SHOWN_MAX: Final = 50
+_WORK_IN_PROGRESS: Final = ("Unfinished: ", "Unfinished work ")  # subjects of Tessera's own interim commits
+
+
+class History:
+    """Writes commits in the private clone. It moves no branch."""
+
+    def __init__(self, repository: Repository, say: Callable[[str], object]) -> None:
+        self._repository = repository
+        self._git = repository.clone.git
+        self._say = say
+        self._signs = repository.signs
+
+    def check_signer(self, commit: str) -> None:
+        """Sign a throwaway commit, if commits are to be signed.
+
+        If that fails, raise `Blocked` with `sign = true`. Otherwise warn, and stop signing.
+        """
+        if self._signs:
+            self.commit(f"{commit}^{{tree}}", [], "Test the signer")
+
+    def add(self, worktree: Worktree, onto: str, candidate: Candidate) -> str | NeedsChanges:
+        """Add a branch's work on top of a commit. Return the new tip, or why the work does not fit."""
+        work, strategy = candidate.work, self._repository.landing.strategy
+        replaced = provenance.replacements(self._git, onto, *work.bases) if work.includes else {}
+        squashed = [commit for commit in work.includes if commit in replaced]
+        # Included work that landed as a squash must count as merged, or it would conflict with its own copy.
+        start = (
+            self.commit(f"{onto}^{{tree}}", [onto, *squashed], "Merge base", sign=False) if squashed else onto
+        )
+        worktree.reset(start)
+        if conflicts := worktree.merge(work.commit):
+            return NeedsChanges(self._describe_conflicts(start, work.commit, conflicts))
+        tree, message = worktree.git.text("write-tree"), _message(candidate)
+        included = [c for c in work.includes if c not in replaced and not self._git.is_ancestor(c, onto)]
+        sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
+        if strategy in (None, "merge") and not squashed and self._is_signed_enough(onto, work.commit):
+            subject = "" if strategy else f"Merge {work.branch}\n\n"
+            tip = self.commit(tree, [onto, work.commit], subject + message)
+        elif tree == self._git.text("rev-parse", f"{onto}^{{tree}}"):
+            return onto
+        else:
+            trailers = [*trailers_of(message), *sources]
+            rebased = (
+                self._rebase(worktree, onto, f"{start}..{work.commit}", tree, trailers)
+                if strategy == "rebase"
+                else None
+            )
+            tip = rebased or self.commit(tree, [onto], with_trailers(message, sources))
+        if (worktree.path / submodules.FILE).exists():
+            worktree.reset(tip)
+            if why := submodules.check_out(worktree, onto):
+                return NeedsChanges(why)
+        return tip
+
+    def commit(
+        self,
+        tree: str,
+        parents: Sequence[str],
+        message: str,
+        *,
+        sign: bool = True,
+        env: Mapping[str, str] | None = None,
+    ) -> str:
+        """Write a commit and return its id. It is signed if the user's settings ask for that."""
+        args = ["commit-tree", tree, *(word for parent in parents for word in ("-p", parent))]
+        stdin = message.encode(errors="replace").replace(b"\0", b"")
+        if sign and self._signs:
+            try:
+                return self._git.text(*args, "--gpg-sign", stdin=stdin, env=env, timeout=SIGNING_SECONDS)
+            except GitError as error:
+                if self._repository.landing.sign:
+                    advice = "Unlock your signing key, or set `sign = false` under [landing]."
+                    raise Blocked(Kind.SETUP, f"git cannot sign commits: {error}\n{advice}") from error
+                self._signs = False
+                self._say(f"warning: commits land unsigned, because git cannot sign them: {error}")
+        return self._git.text(*args, "--no-gpg-sign", stdin=stdin, env=env)
+
+    def _is_signed_enough(self, onto: str, commit: str) -> bool:
+        """Return False if a merge would add an unsigned commit to a signed history."""
+        self.check_signer(onto)
+        if not self._signs:
+            return True
+        commits = self._git.fields("rev-list", "--header", f"{onto}..{commit}", "--")
+        return all("\ngpgsig" in text.partition("\n\n")[0] for text in commits)
+
+    def _rebase(
+        self, worktree: Worktree, onto: str, commits: str, tree: str, trailers: Sequence[tuple[str, str]]
+    ) -> str | None:
+        """Replay a range of commits onto another commit, and return the new tip.
+
+        Return None if the commits include unfinished work, conflict, or do not add up to the merged `tree`.
+        """
+        log = ("log", "-z", "--reverse", "--topo-order", "--no-merges", "--date=raw")
+        fields = self._git.fields(*log, "--format=%H%x00%an%x00%ae%x00%ad%x00%B", commits, "--")
+        entries, tip = [fields[start : start + 5] for start in range(0, len(fields), 5)], onto
+        if any(message.startswith(_WORK_IN_PROGRESS) for *_, message in entries):
+            return None
+        for commit, name, email, date, message in entries:
+            worktree.reset(tip)
+            if worktree.cherry_pick(commit):
+                return None
+            is_last, has_task = commit == entries[-1][0], "Task" in dict(trailers_of(message))
+            added = [
+                (key, value)
+                for key, value in trailers
+                if (is_last if key == provenance.SOURCE_TRAILER else not has_task)
+            ]
+            author = {"GIT_AUTHOR_NAME": name, "GIT_AUTHOR_EMAIL": email, "GIT_AUTHOR_DATE": date}
+            tip = self.commit(
+                worktree.git.text("write-tree"), [tip], with_trailers(message, added), env=author
+            )
+        return tip if self._git.text("rev-parse", f"{tip}^{{tree}}") == tree else None
+
+    def _describe_conflicts(self, target: str, branch: str, files: Sequence[str]) -> str:
+        """List the conflicting files, and the commits that changed them on each side."""
+        shown = files[:FILES_SHOWN_MAX]
+        paragraphs = [f"Conflicts in {', '.join(shown)}{' and others' if shown != files else ''}."]
+        for side, span in (
+            ("the target branch", f"{branch}..{target}"),
+            ("this task", f"{target}..{branch}"),
+        ):
+            paths = (f":(literal){name}" for name in shown)
+            log = self._git.text(
+                "log", "--format=- %h %s", "--no-merges", "--max-count=20", span, "--", *paths
+            )
+            paragraphs.append(f"Commits of {side} that changed these files:\n{log}")
+        return "\n\n".join(paragraphs).encode(errors="replace").decode()
+
+
+def _message(candidate: Candidate) -> str:
+    """Return the work's commit message. Outputs of earlier releases have none."""
+    answer = str(candidate.output.get("answer") or "")
+    return candidate.work.message or compose(candidate.title, answer, "", [("Task", candidate.task.task_id)])

@@ -1,0 +1,62 @@
+"""Assemble the worker that lands finished branches."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from tessera.core.runtime import real_runtime
+from tessera.library import Tessera
+from tessera.queue.models import Lease
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import destinations, tasks
+from tessera.swarm.landing.check import Checker
+from tessera.swarm.landing.merge_queue import MergeQueue
+from tessera.swarm.landing.pipeline import Pipeline
+from tessera.swarm.landing.stages import FetchWork
+from tessera.swarm.landing.turns import POLL_SECONDS, Turns
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.worker import Context, Worker
+from tessera.worker.reports import Listener
+
+
+def create_worker(
+    spec: WorkerSpec,
+    store: Tessera,
+    say: Callable[[str], object],
+    listener: Listener | None = None,
+    once: bool = False,
+    *,
+    quiet: bool = False,
+) -> Worker:
+    """Return a worker that lands the branches of all of the spec's queues.
+
+    Set `once` if the worker will land only one branch, so that it does not wait for a batch to fill.
+    """
+    repository, runtime = Repository(Path(spec.repository), spec.landing, say), real_runtime()
+    repository.create_target()
+    batch_size = 1 if once else spec.landing.batch
+    turns = Turns(spec, store, runtime, batch_size)
+    checker = Checker(repository, Workspaces(repository, spec.workspace, say))
+    destination = destinations.for_repository(repository, say)
+    target = MergeQueue(repository, checker, destination, turns, say, runtime)
+    pipeline = Pipeline(repository, [FetchWork(repository, destination)], target, say, quiet=quiet)
+    worker = Worker(
+        [tasks.define_queue_for(store, queue) for queue in spec.queues],
+        store,
+        name=spec.name,
+        parallel=batch_size,
+        listener=listener,
+        wait_seconds=0,  # a waiting claim could succeed while another lander is at work
+        poll_seconds=POLL_SECONDS,
+    )
+
+    @worker.handles()
+    def land(lease: Lease, context: Context) -> Any:
+        turns.claimed()
+        return pipeline(lease, context)
+
+    worker.ask_before_claims(turns.may_claim)
+    return worker

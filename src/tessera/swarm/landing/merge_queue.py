@@ -1,0 +1,267 @@
+"""The merge queue: check waiting branches together, and bisect when the check fails.
+
+Each waiting branch has a thread that holds the lease of its landing task. One of these threads at a time does
+the next step for all of them. No state has to survive a crash: the target's history shows what has landed.
+
+Why: docs/decisions/swarm.md#the-merge-queue
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git import provenance
+from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.check import Checker, CheckFailure
+from tessera.swarm.landing.destinations import Base, Destination
+from tessera.swarm.landing.history import History
+from tessera.swarm.landing.outcomes import Landed, NeedsChanges, Outcome, Postponed
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.stages import hold_foreign_commits
+from tessera.swarm.landing.turns import Turns
+from tessera.worker import Failed, Stopped
+
+WAKE_SECONDS: Final = 0.05
+RECHECK_SECONDS: Final = 10.0  # the shortest time between two checks of a target that fails by itself
+ALONE_AFTER_FAILURES: Final = 2  # such a branch may be what makes the remote reject its batch
+
+
+@dataclass
+class _BrokenTarget:
+    """A target commit that fails the check without any branch."""
+
+    commit: str
+    failure: CheckFailure
+    recheck_at_us: int
+    tried: dict[str, CheckFailure] = field(default_factory=dict)  # branches' commits that did not fix it
+
+
+@dataclass
+class _Batch:
+    """Branches that are merged on top of a base."""
+
+    base: Base
+    tips: dict[Candidate, str]  # the commit after each branch was added
+
+    @property
+    def tip(self) -> str:
+        return next(reversed(self.tips.values()))
+
+    @property
+    def key(self) -> tuple[object, ...]:
+        return self.base, *(candidate.work.commit for candidate in self.tips)
+
+
+class MergeQueue:
+    """A landing target that moves the destination only to commits that have passed the check."""
+
+    def __init__(
+        self,
+        repository: Repository,
+        checker: Checker,
+        destination: Destination,
+        turns: Turns,
+        say: Callable[[str], object],
+        runtime: Runtime,
+    ) -> None:
+        self._repository = repository
+        self._checker = checker
+        self._destination = destination
+        self._history = History(repository, say)
+        self._turns = turns
+        self._say = say
+        self._runtime = runtime
+        self._stepping = threading.Lock()
+        self._results: dict[Candidate, Outcome | Exception | None] = {}  # None while waiting
+        self._suspects: list[Candidate] = []  # these have failed the check together
+        self._broken: _BrokenTarget | None = None
+        self._passed: _Batch | None = None  # the last batch that passed and has not landed
+
+    def land(self, candidate: Candidate) -> Outcome:
+        """Add a branch to the queue, and wait until it has landed or cannot land."""
+        self._results[candidate] = None
+        candidate.context.progress("waiting in the merge queue")
+        try:
+            while (result := self._results[candidate]) is None:
+                candidate.context.check()
+                if self._stepping.acquire(timeout=WAKE_SECONDS):
+                    try:
+                        if self._results[candidate] is None:
+                            self._step()
+                    finally:
+                        self._stepping.release()
+        finally:
+            del self._results[candidate]
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    def _waiting(self) -> list[Candidate]:
+        """Return the waiting branches in the order in which their landings were claimed."""
+        waiting = [c for c, result in self._results.copy().items() if result is None and not _is_withdrawn(c)]
+        return sorted(waiting, key=lambda candidate: candidate.context.lease.claimed_at)
+
+    def _decide(self, candidates: Sequence[Candidate], result: Outcome | Exception) -> None:
+        for candidate in candidates:
+            if self._results.get(candidate, result) is None:
+                self._results[candidate] = result
+
+    def _step(self) -> None:
+        """Merge and check one batch, then land it or narrow down why it fails."""
+        if not self._suspects:
+            self._turns.wait_for_more(lambda: len(self._waiting()))
+        group = self._waiting()
+        if not group:
+            return
+        try:
+            if self._turns.other_lander():
+                self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
+                return
+            base = self._destination.base()
+            group = self._choose(self._without_landed(group, base), base)
+            batch = self._merge(group, base) if group else None
+            if batch is not None and batch.tips:
+                self._check_and_land(batch)
+        except Stopped:
+            pass  # a branch was withdrawn, so the next step builds the batch without it
+        except (Blocked, Failed, GitError, GitKilled) as error:
+            self._suspects = []
+            self._decide(group, error)
+
+    def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
+        """Conclude the branches that landed before a crash, or as part of another branch."""
+        git, remaining = self._repository.clone.git, []
+        for candidate in group:
+            work = candidate.work
+            if base.tip and (commit := provenance.landed_as(git, work.commit, base.tip, *work.bases)):
+                self._destination.forget([work])
+                self._decide([candidate], self._landed(candidate, commit))
+            else:
+                remaining.append(candidate)
+        return remaining
+
+    def _choose(self, waiting: list[Candidate], base: Base) -> list[Candidate]:
+        """Return the branches to check next."""
+        self._suspects = [candidate for candidate in self._suspects if candidate in waiting]
+        if waiting and self._is_broken(base, waiting):  # bisection is useless, but one branch may be the fix
+            return waiting[:1]
+        if self._suspects:
+            return self._suspects[: max(1, len(self._suspects) // 2)]
+        alone = [c for c in waiting if c.context.lease.failures >= ALONE_AFTER_FAILURES]
+        return alone[:1] or waiting
+
+    def _merge(self, group: Sequence[Candidate], base: Base) -> _Batch:
+        """Add each branch to the base in turn. Conclude the branches that do not fit."""
+        if self._passed and self._passed.key == _Batch(base, dict.fromkeys(group, "")).key:
+            return _Batch(base, dict(zip(group, self._passed.tips.values(), strict=True)))
+        batch, tip, git = _Batch(base, {}), base.commit, self._repository.clone.git
+        with self._checker.worktree(tip) as worktree:
+            for candidate in group:
+                candidate.context.progress("merging")
+                work = candidate.work
+                try:
+                    held = hold_foreign_commits(git, candidate, base.commit, self._repository.target)
+                    is_included = provenance.landed_as(git, work.commit, tip, *work.bases)
+                    added = held or (tip if is_included else self._history.add(worktree, tip, candidate))
+                    if isinstance(added, str):
+                        self._destination.require_clear(tip, added)
+                        batch.tips[candidate] = tip = added
+                    elif not (isinstance(added, NeedsChanges) and batch.tips):
+                        self._decide([candidate], added)
+                    # Otherwise the conflict may be with a branch that will not land, so this one waits.
+                except (Blocked, GitError) as error:
+                    self._decide([candidate], error)
+        return batch
+
+    def _check_and_land(self, batch: _Batch) -> None:
+        group = list(batch.tips)
+        failure = self._broken.tried.get(group[0].work.commit) if self._broken else None
+        is_checked = batch.tip == batch.base.tip or (self._passed and self._passed.tip == batch.tip)
+        if failure is None and not is_checked:
+            failure = self._check(batch.tip, group)
+        if failure is None:
+            self._passed = batch
+            self._advance(batch)
+        elif len(group) > 1:
+            self._say(f"the check fails on {len(group)} branches together: bisecting")
+            self._suspects = group
+        else:
+            self._suspects = []
+            self._blame(group[0], failure, batch.base)
+
+    def _advance(self, batch: _Batch) -> None:
+        group = list(batch.tips)
+        if lost := [candidate for candidate in group if not tasks.is_held(candidate.context)]:
+            self._decide(lost, Postponed())
+        elif batch.tip == batch.base.tip or self._destination.advance(batch.base, batch.tip):
+            self._passed = None
+            self._destination.forget([candidate.work for candidate in group])
+            for candidate, commit in batch.tips.items():
+                self._decide([candidate], self._landed(candidate, commit))
+        else:
+            self._say(f"{self._repository.target} has moved: merging and checking again")
+
+    def _check(self, commit: str, group: Sequence[Candidate]) -> CheckFailure | None:
+        command = self._repository.landing.check
+        if not command:
+            return None
+        others = f" with {len(group) - 1} other branches" if len(group) > 1 else ""
+        for candidate in group:
+            candidate.context.progress(f"running {command[:150]}{others}")
+        return self._checker.run(commit, lambda: any(map(_is_withdrawn, group)))
+
+    def _is_broken(self, base: Base, group: Sequence[Candidate]) -> bool:
+        """Return True if the base is known to fail the check. Check it again from time to time."""
+        if self._broken is not None and self._broken.commit != base.commit:
+            self._broken = None
+        if self._broken is not None and self._runtime.elapsed_us() >= self._broken.recheck_at_us:
+            self._check_base(base, group)
+        return self._broken is not None
+
+    def _check_base(self, base: Base, group: Sequence[Candidate]) -> None:
+        started_us = self._runtime.elapsed_us()
+        failure = self._check(base.commit, group)
+        now_us, previous = self._runtime.elapsed_us(), self._broken
+        recheck_at_us = now_us + max(int(RECHECK_SECONDS * SECOND_US), 2 * (now_us - started_us))
+        tried = previous.tried if previous and failure and failure.is_like(previous.failure) else {}
+        self._broken = _BrokenTarget(base.commit, failure, recheck_at_us, tried) if failure else None
+
+    def _blame(self, candidate: Candidate, failure: CheckFailure, base: Base) -> None:
+        """Decide whether a branch that fails on its own goes back to its agent or waits for a person."""
+        if self._broken is None:
+            self._check_base(base, [candidate])
+        broken = self._broken
+        if broken is not None:
+            broken.tried[candidate.work.commit] = failure
+            # A branch that changes the failure gets one more try, because the fix may be its task.
+            deserves_retry = not (
+                candidate.times_sent_back or failure.is_like(broken.failure) or broken.failure.cannot_run
+            )
+            if not deserves_retry and not blockers.was_answered(candidate.context, Kind.TARGET_FAILS):
+                where = f"{self._repository.target}, even without this branch"
+                advice = "Fix that, or give any answer to this question to send the task back to an agent."
+                if broken.failure.cannot_run:
+                    advice += (
+                        " The check has no git-ignored files unless [workspace] installs or copies them."
+                    )
+                self._decide(
+                    [candidate], Blocked(Kind.TARGET_FAILS, f"{broken.failure.describe(where)}\n{advice}")
+                )
+                return
+        self._decide([candidate], NeedsChanges(failure.describe("the merged state")))
+
+    def _landed(self, candidate: Candidate, commit: str) -> Landed:
+        return Landed(commit, self._repository.target, candidate.work.branch, self._destination.pushed_to)
+
+
+def _is_withdrawn(candidate: Candidate) -> bool:
+    return candidate.context.lost or candidate.context.stopping

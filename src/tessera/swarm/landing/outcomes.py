@@ -1,0 +1,67 @@
+"""The outcomes of landing a branch. Those that end the landing task are stored as its output."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+
+class Landed(Struct, frozen=True, omit_defaults=True):
+    """The work is part of the target branch."""
+
+    landed: str  # the commit that brought it in
+    into: str
+    branch: str
+    pushed_to: str | None = None
+
+
+class SentBack(Struct, frozen=True):
+    """The work cannot land, and a new task will fix it."""
+
+    sent_back_as: str
+    branch: str
+    why: str
+    landed: None = None
+
+
+class Refused(Struct, frozen=True):
+    """A person decided that the work must not land."""
+
+    branch: str
+    why: str
+    landed: None = None
+
+
+class NeedsChanges(Struct, frozen=True):
+    """The work's agent has to fix something. The pipeline turns this into `SentBack`."""
+
+    why: str
+
+
+class NeedsApproval(Struct, frozen=True):
+    """A person has to allow or refuse the landing."""
+
+    question: str
+
+
+class Postponed(Struct, frozen=True):
+    """Nothing was decided, for example because another lander is at work. The landing is tried again."""
+
+    seconds: float = 0
+
+
+Outcome = Landed | Refused | NeedsChanges | NeedsApproval | Postponed
+
+
+def parse(output: Any) -> Landed | SentBack | Refused | None:
+    """Decode the output of a landing task. Return None if it is not such an output."""
+    with suppress(msgspec.ValidationError):
+        return msgspec.convert(output, Landed)
+    with suppress(msgspec.ValidationError):
+        return msgspec.convert(output, SentBack)
+    with suppress(msgspec.ValidationError):
+        return msgspec.convert(output, Refused)
+    return None

@@ -1,0 +1,180 @@
+"""Land one branch: pass it through the stages, hand it to the target, and act on the outcome."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from tessera.core.errors import TesseraError
+from tessera.core.limits import PAGE_MAX
+from tessera.queue.models import Lease, TaskView
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Blocked
+from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktrees import name_of
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.outcomes import Landed, NeedsApproval, NeedsChanges, Outcome, Postponed, SentBack
+from tessera.swarm.runners.commit_message import summary_of
+from tessera.swarm.runners.permissions import ANSWER_SCHEMA
+from tessera.swarm.runners.work import Returned, Work, split_brief, title_of, work_in
+from tessera.triage.causes import error_summary
+from tessera.worker import Context, Failed, Park, Release
+
+SENT_BACK_MAX: Final = 5  # after this many times, the landing fails
+QUESTION_CHARS_MAX: Final = 1_500
+# Earlier releases merged locally first, and failed with this text if the push was then rejected.
+_RELEASED_PUSH_ERROR: Final = "has not taken it"
+
+
+@dataclass(frozen=True, eq=False)
+class Candidate:
+    """A finished branch that is waiting to land."""
+
+    task: TaskView  # the task that produced the branch
+    output: dict[str, Any]  # that task's output
+    work: Work
+    title: str
+    context: Context  # of the landing task
+
+    @property
+    def times_sent_back(self) -> int:
+        """How often the work has already been sent back to its agent."""
+        returned = split_brief(self.task.brief)[1]
+        return returned.times if returned else 0
+
+
+class Stage(Protocol):
+    """A step that a branch must pass before it reaches the target."""
+
+    def __call__(self, candidate: Candidate, /) -> Outcome | None:
+        """Return None to let the branch pass, or the outcome that stops it. May raise `Blocked`."""
+
+
+class Target(Protocol):
+    """The end of the pipeline, which adds a branch to the project."""
+
+    def land(self, candidate: Candidate) -> Outcome:
+        """Land a branch, or explain why not. Called from one thread per branch. May raise `Blocked`."""
+
+
+class Pipeline:
+    """The handler for landing tasks."""
+
+    def __init__(
+        self,
+        repository: Repository,
+        stages: Sequence[Stage],
+        target: Target,
+        say: Callable[[str], object],
+        *,
+        quiet: bool = False,
+    ) -> None:
+        """With `quiet`, print nothing about branches that land."""
+        self._repository = repository
+        self._stages = stages
+        self._target = target
+        self._say = say
+        self._quiet = quiet
+
+    def __call__(self, lease: Lease, context: Context) -> Any:
+        """Land the branch of the task that `lease` names, and return the landing task's outcome."""
+        candidate = _candidate(lease, context)
+        context.shows_life(lambda: True)  # every step has its own time limit
+        try:
+            for stage in self._stages:
+                if (outcome := stage(candidate)) is not None:
+                    return self._conclude(candidate, outcome)
+            return self._conclude(candidate, self._target.land(candidate))
+        except Blocked as blocked:
+            return blockers.report(context, blocked, f"cannot land yet: {candidate.title}", self._say)
+        except GitKilled:
+            return Release(1)
+        except GitError as error:
+            raise Failed(f"git: {error}") from error
+
+    def _conclude(self, candidate: Candidate, outcome: Outcome) -> Any:
+        if isinstance(outcome, Postponed):
+            return Release(outcome.seconds)
+        blockers.resolve(candidate.context)
+        match outcome:
+            case NeedsApproval(question):
+                self._say(f"needs an answer (`tessera questions`): {candidate.title}: {question}")
+                return Park(question[:QUESTION_CHARS_MAX], input_schema=ANSWER_SCHEMA)
+            case NeedsChanges(why):
+                return msgspec.to_builtins(self._send_back(candidate, why))
+            case Landed():
+                self._clean_up(candidate, outcome)
+                if not self._quiet:
+                    self._say(f"landed: {candidate.title} ({_size_and_cost(candidate)})")
+        return msgspec.to_builtins(outcome)
+
+    def _send_back(self, candidate: Candidate, why: str) -> SentBack:
+        work, times = candidate.work, candidate.times_sent_back + 1
+        if times > SENT_BACK_MAX:
+            raise Failed(f"{work.branch} was sent back {SENT_BACK_MAX} times and still cannot land: {why}")
+        earlier = split_brief(candidate.task.brief)[1]
+        returned = Returned(
+            **msgspec.structs.asdict(work) | {"message": ""},
+            why=why,
+            times=times,
+            task=tasks.attempts_of(candidate.task)[0],
+            summary=earlier.summary if earlier else summary_of(str(candidate.output.get("answer") or "")),
+        )
+        context = candidate.context
+        locks = context.lease.brief.get("alone", [])
+        task_id = tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
+        headline, _, details = why.partition("\n")
+        reason = f"{headline} {error_summary(details)}" if headline.endswith(":") else headline
+        self._say(f"sent back to an agent: {candidate.title}: {reason}")
+        return SentBack(task_id, work.branch, why)
+
+    def _clean_up(self, candidate: Candidate, landed: Landed) -> None:
+        """Delete the branches whose commits have all landed."""
+        branches, work = self._repository.branches, candidate.work
+        names = {work.branch} if branches.is_task_branch(work.branch) else set()
+        for task_id in tasks.attempts_of(candidate.task):
+            names |= branches.of_task(name_of(task_id)).keys()
+        for name in names:
+            branches.delete(name, if_part_of=work.commit)
+        if landed.pushed_to is not None:  # this push included whatever an earlier release failed to push
+            store, queue = candidate.context.store, candidate.context.lease.queue
+            with suppress(TesseraError):  # the key may not dismiss tasks
+                dead = store.find_tasks(
+                    queue=queue, state="dead", error=_RELEASED_PUSH_ERROR, unresolved=True
+                )
+                store.dismiss_tasks(task.task_id for task in dead.tasks)
+
+
+def _candidate(lease: Lease, context: Context) -> Candidate:
+    """Look up the finished work that a landing task is about. Raise `Failed` if there is none."""
+    store = context.store
+    task = store.task(lease.brief["task"])
+    if task.state != "done":
+        task = store.task(task.task_id, follow=True)
+    output = next((done.output for done in lease.dependencies if done.task_id == task.task_id), None)
+    if output is None:  # an earlier release requeued landings without their dependency
+        output = next((result.output for result in store.results(task.task_id) if result.ok), None)
+    work = work_in(output)
+    if work is None or not isinstance(output, dict):
+        raise Failed(
+            f"nothing to merge: {task.task_id} is {task.state}, and none of its results names a commit"
+        )
+    title = title_of(context.handover.title.removeprefix(tasks.TITLE_PREFIX), task.brief) or task.task_id
+    return Candidate(task, output, work, title, context)
+
+
+def _size_and_cost(candidate: Candidate) -> str:
+    """Return a text such as "3 files, $0.42". The cost covers all attempts, and is left out if unknown."""
+    files = candidate.output.get("file_count") or len(candidate.output.get("files") or ())
+    usd = 0.0
+    for task_id in tasks.attempts_of(candidate.task):
+        with suppress(TesseraError):
+            usd += sum(
+                job.cost_usd or 0 for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs
+            )
+    return f"{files:,} file{'' if files == 1 else 's'}" + (f", ${usd:,.2f}" if usd else "")

@@ -1,0 +1,90 @@
+"""Decide when a lander claims landings and starts a batch. Only one lander at a time works on a queue.
+
+A lander holds the leases of all branches in its merge queue. It claims nothing while another lander holds
+any. If two claim at the same moment, at least one sees the other before its next batch, and gives way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import instant_us
+from tessera.library import Tessera
+from tessera.swarm.landing import tasks
+from tessera.swarm.spec import WorkerSpec
+
+POLL_SECONDS: Final = 1.0
+# While agents are working, a batch waits until no branch has arrived for a while, but not forever.
+QUIET_SECONDS: Final = 3.0
+GATHER_SECONDS_MAX: Final = 20.0
+GATHER_POLL_SECONDS: Final = 0.2
+
+
+class Turns:
+    """Coordinates one lander's slots with each other, and the lander with other landers."""
+
+    def __init__(self, spec: WorkerSpec, store: Tessera, runtime: Runtime, batch_size: int) -> None:
+        self._spec = spec
+        self._store = store
+        self._runtime = runtime
+        self._batch_size = batch_size
+        self._queues = [tasks.queue_for(queue) for queue in spec.queues]
+        self._polling = asyncio.Lock()
+        self._poll_at_us = 0
+        self._has_claimed = False
+
+    async def may_claim(self) -> float:
+        """Let one idle slot claim in each poll interval, and another one after each successful claim."""
+        try:
+            async with asyncio.timeout(2 * POLL_SECONDS), self._polling:
+                while not self._has_claimed and self._runtime.elapsed_us() < self._poll_at_us:
+                    await asyncio.sleep(POLL_SECONDS / 50)
+                self._has_claimed = False
+                self._poll_at_us = self._runtime.elapsed_us() + int(POLL_SECONDS * SECOND_US)
+        except TimeoutError:  # return to the worker, which may be waiting for the queue to drain
+            return POLL_SECONDS / 50
+        return POLL_SECONDS if await asyncio.to_thread(self.other_lander) else 0
+
+    def claimed(self) -> None:
+        """Record that a claim succeeded, so that the next slot claims without delay."""
+        self._has_claimed = True
+
+    def other_lander(self) -> bool:
+        """Return True if another worker holds a live lease on a landing."""
+        now_us = self._runtime.now_us()
+        with suppress(
+            Forbidden, ScopeDenied
+        ):  # then only the atomic update of the target keeps landers apart
+            return any(
+                task.worker != self._spec.name and task.expires_at and instant_us(task.expires_at) > now_us
+                for queue in self._queues
+                for task in self._store.find_tasks(queue=queue, state="leased", limit=PAGE_MAX).tasks
+            )
+        return False
+
+    def wait_for_more(self, waiting: Callable[[], int]) -> None:
+        """Wait while further branches are about to arrive. `waiting` counts the branches that have."""
+        started_us = changed_us = self._runtime.elapsed_us()
+        count = waiting()
+        while 0 < count < self._batch_size and self._spec.landing.check and self._expects_more(count):
+            self._runtime.sleep(GATHER_POLL_SECONDS)
+            now_us = self._runtime.elapsed_us()
+            if count != (count := waiting()):
+                changed_us = now_us
+            if (
+                now_us - changed_us > QUIET_SECONDS * SECOND_US
+                or now_us - started_us > GATHER_SECONDS_MAX * SECOND_US
+            ):
+                return
+
+    def _expects_more(self, count: int) -> bool:
+        with suppress(Forbidden, NotFound, ScopeDenied):
+            backlogs = [self._store.backlog(queue) for queue in (*self._spec.queues, *self._queues)]
+            return sum(backlog.ready + backlog.leased for backlog in backlogs) > count
+        return False

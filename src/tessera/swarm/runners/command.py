@@ -1,0 +1,53 @@
+"""Use a plain command as an agent. It reads the prompt on stdin and prints its answer."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.handler import SCRATCH_PREFIX, ProgramError, Settings, TaskHandler
+from tessera.swarm.runners.task_costs import Used
+from tessera.swarm.runners.usage_limits import quotes_limit
+from tessera.worker import Context, Failed, Release
+from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.command_handler import CommandHandler
+
+
+class ShellCommandHandler(TaskHandler):
+    """Runs the spec's command once for each lease."""
+
+    rules = task_prompt.FOR_COMMANDS
+    continues_work = False
+
+    def __init__(self, settings: Settings, breaker: CircuitBreaker | None) -> None:
+        spec = settings.spec
+        assert spec.agents is not None
+        program, *args = spec.argv or ("/bin/sh", "-c", spec.agents.runs)
+        super().__init__(settings, Path(program if spec.argv else spec.agents.runs.split()[0]).name)
+        self._argv = (os.path.abspath(program) if os.sep in program else program, *args)
+        self._breaker = breaker
+
+    async def _work(
+        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
+    ) -> str | None:
+        launcher = self._workspaces.launcher(worktree)
+        with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
+            env = await asyncio.to_thread(self._environment, worktree, scratch)
+            env |= {"TESSERA_MODEL": saved.model} if saved.model else {}
+            handler = CommandHandler(
+                self._argv, env, text=True, truncate=True, breaker=self._breaker, warn=self._settings.say
+            )
+            try:
+                answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), launcher.start)
+            except Failed as failure:
+                if quotes_limit(str(failure)):
+                    raise ProgramError(str(failure)) from failure
+                raise
+            finally:
+                await asyncio.to_thread(launcher.end_processes)
+        return None if isinstance(answer, Release) else answer

@@ -1,0 +1,123 @@
+"""Run the repository's `pre-commit` and `commit-msg` hooks on a task's complete change.
+
+The hooks run in the agent's prepared worktree, where their tools are installed, and before the work is pushed
+anywhere. They are taken from the user's checkout, so a branch cannot weaken them. Other hooks, which may push
+or deploy, never see unchecked work.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from tessera.core.file_lock import locked
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import TaskBranch
+from tessera.swarm.runners.commit_message import SUBJECT_HINT
+from tessera.swarm.workspace.launcher import CommandResult
+from tessera.worker import Failed
+from tessera.worker.program import CANNOT_RUN
+
+OUTPUT_CHARS_MAX: Final = 4_000
+RunCommand = Callable[[list[str]], CommandResult]
+
+
+class Rejected(Failed):
+    """The work is complete but may not land as it is. The next attempt starts with it and fixes it."""
+
+
+class CommitHooks:
+    """The hooks for one finished attempt. Everything in the worktree must be committed."""
+
+    def __init__(
+        self,
+        repository: Repository,
+        worktree: Worktree,
+        place: TaskBranch,
+        run: RunCommand,
+        say: Callable[[str], object],
+    ) -> None:
+        self._repository = repository
+        self._worktree = worktree
+        self._place = place
+        self._run = run
+        self._say = say
+        self._directory = repository.checkout.hooks_directory()
+
+    def run(self, message: str) -> str:
+        """Run the hooks and return the message, which they may have edited. Their fixes are left staged.
+
+        Raise `Rejected` if a hook rejects the change, and `Blocked` if a hook fails regardless of it.
+        """
+        if self._repository.landing.hooks is False or not any(
+            map(self._exists, ("pre-commit", "commit-msg"))
+        ):
+            return message
+        file = self._worktree.git_dir / "COMMIT_EDITMSG"
+        file.write_bytes(message.encode(errors="replace"))
+        # Tools such as lint-staged use the stash, which all worktrees share.
+        with locked(self._repository.clone.state / "hooks.lock"), self._change_staged():
+            failure = self._failure_of("pre-commit")
+            if failure is not None and self._stage_fixes():  # formatters fail when they have fixed a file
+                failure = self._failure_of("pre-commit")
+            if failure is not None:
+                self._reject("pre-commit", failure, is_broken=self._fails_without_change(failure))
+            if (failure := self._failure_of("commit-msg", str(file))) is not None:
+                self._reject("commit-msg", failure, is_broken=failure.code in CANNOT_RUN, hint=SUBJECT_HINT)
+        return file.read_text(errors="replace")
+
+    def _exists(self, hook: str) -> bool:
+        path = self._directory / hook
+        return path.is_file() and os.access(path, os.X_OK)
+
+    def _failure_of(self, hook: str, *args: str) -> CommandResult | None:
+        if not self._exists(hook):
+            return None
+        # Like git, let the shell run a script that has no #! line.
+        result = self._run(["/bin/sh", "-c", '"$0" "$@"', str(self._directory / hook), *args])
+        return result if result.code or result.timed_out else None
+
+    @contextmanager
+    def _change_staged(self) -> Iterator[None]:
+        """Point HEAD at the task's base during the block, so that the whole change appears staged."""
+        git = self._worktree.git
+        git.run("update-ref", "--no-deref", "HEAD", self._place.base)
+        try:
+            yield
+        finally:
+            git.run("symbolic-ref", "HEAD", HEADS + self._place.branch)
+
+    def _stage_fixes(self) -> bool:
+        """Stage what a hook has changed in tracked files. Return True if it changed anything."""
+        git = self._worktree.git
+        before = git.text("write-tree")
+        self._worktree.stage(new_files=False)
+        return git.text("write-tree") != before
+
+    def _fails_without_change(self, failure: CommandResult) -> bool:
+        """Return True if `pre-commit` fails in exactly the same way on the task's base."""
+        git = self._worktree.git
+        tree = git.text("write-tree")
+        git.run("read-tree", "--reset", "-u", self._place.base)
+        try:
+            return self._failure_of("pre-commit") == failure
+        finally:
+            git.run("read-tree", "--reset", "-u", tree)
+
+    def _reject(self, hook: str, failure: CommandResult, *, is_broken: bool, hint: str = "") -> None:
+        how = "it timed out" if failure.timed_out else f"exit code {failure.code}"
+        output = failure.output[-OUTPUT_CHARS_MAX:]
+        if not is_broken:
+            raise Rejected(f"the {hook} hook rejected the commit ({how}):\n{output}\n{hint}".strip())
+        problem = (
+            f"the {hook} hook fails even without the task's change ({how}):\n{output}\n"
+            "Install its tools with `setup` under [workspace], or set `hooks = false` under [landing]."
+        )
+        if self._repository.landing.hooks or failure.code not in CANNOT_RUN:
+            raise Blocked(Kind.SETUP, problem)
+        self._say(f"warning: skipped a hook, because {problem}")

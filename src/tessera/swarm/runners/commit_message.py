@@ -1,0 +1,58 @@
+"""Compose the commit message for a task's work: its title, the agent's summary and trailers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from tessera.core.safe_text import visible
+from tessera.swarm.runners.task_prompt import DONE, last_line
+
+SUMMARY_CHARS_MAX: Final = 4_000
+SUBJECT_HINT: Final = (
+    "The subject is the task's title. To choose another one, put a line such as `Subject: fix: handle empty"
+    " input` in your final message."
+)
+_SUBJECT: Final = re.compile(r"^[ *`]*Subject:[ *]*(\S.{0,200}?)[ *`]*$\n?", re.MULTILINE)
+_TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
+
+
+def compose(title: str, answer: str, earlier_summary: str, trailers: Iterable[tuple[str, str | None]]) -> str:
+    """Return the message for an agent's final answer. A trailer without a value is left out.
+
+    `earlier_summary` describes the work before it was sent back.
+    """
+    subjects = _SUBJECT.findall(answer) or _SUBJECT.findall(earlier_summary)
+    summaries = dict.fromkeys(
+        _SUBJECT.sub("", summary_of(text)).strip() for text in (earlier_summary, answer)
+    )
+    paragraphs = [subjects[-1] if subjects else title, *filter(None, summaries)]
+    return with_trailers("\n\n".join(paragraphs), trailers)
+
+
+def summary_of(answer: str) -> str:
+    """Return the part of an agent's final answer that belongs in a commit message."""
+    if last_line(answer).strip(" *`_.") == DONE:
+        answer = answer.rstrip().rpartition("\n")[0]
+    text = "\n".join(visible(line.expandtabs()) for line in answer.strip().splitlines())
+    return text if len(text) <= SUMMARY_CHARS_MAX else f"{text[:SUMMARY_CHARS_MAX]}…"
+
+
+def with_trailers(message: str, trailers: Iterable[tuple[str, str | None]]) -> str:
+    """Append trailers to a message, unless it has them already."""
+    message = message.rstrip()
+    lines = [f"{key}: {' '.join(value.split())}" for key, value in trailers if value]
+    block = _TRAILER_BLOCK.search(message)
+    new = [line for line in lines if not block or line not in block[0].splitlines()]
+    return "\n".join([message if block else f"{message}\n", *new]).rstrip() + "\n"
+
+
+def trailers_of(message: str) -> list[tuple[str, str]]:
+    """Return the keys and values of a message's trailers."""
+    block = _TRAILER_BLOCK.search(message.rstrip())
+    return (
+        [(key, value) for key, _, value in (line.partition(": ") for line in block[0].split("\n")[2:])]
+        if block
+        else []
+    )

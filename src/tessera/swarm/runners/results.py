@@ -1,0 +1,104 @@
+"""Record an agent's finished work: commit it, make it available to other machines, and build the output."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.runners import commit_check, commit_message, task_prompt
+from tessera.swarm.runners.checkpoint import Checkpoint, Finished
+from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
+from tessera.swarm.runners.finishing import commit_work
+from tessera.swarm.runners.work import Work, fitted, output_for, shortened_answer, split_brief, title_of
+from tessera.worker import Context, Failed
+
+SAVED_TEXT_BYTES_MAX: Final = 20_000  # for the answer and for the message; a checkpoint has 64 KiB
+
+
+def finish(
+    repository: Repository,
+    worktree: Worktree,
+    context: Context,
+    saved: Checkpoint,
+    answer: str,
+    run: RunCommand,
+    say: Callable[[str], object],
+) -> None:
+    """Commit and publish the work for which an agent gave its final answer, and set `saved.finished`.
+
+    Raise `Failed` if the agent gave up or the work is rejected, and `Blocked` if this machine has a problem.
+    """
+    lease, last_line = context.lease, task_prompt.last_line(answer)
+    if last_line.startswith(task_prompt.FAILED):
+        raise Failed(last_line.removeprefix(task_prompt.FAILED).strip(" *") or answer)
+    title = title_of(context.handover.title, lease.brief) or lease.task_id
+    returned = split_brief(lease.brief)[1]
+    trailers = [
+        ("Task", (returned and returned.task) or lease.task_id),
+        ("Agent", saved.program),
+        ("Model", saved.model),
+    ]
+    message = commit_message.compose(title, answer, returned.summary if returned else "", trailers)
+    place, saved.answer = saved.worktree, fitted(answer, SAVED_TEXT_BYTES_MAX)
+    saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
+    try:
+        message = commit_work(repository, worktree, place, context, message, run, say)
+        commit = worktree.head()
+        if commit != place.base:
+            saved.worktree = msgspec.structs.replace(
+                place, branch=repository.branches.publish(place.branch, commit)
+            )
+    except Rejected:
+        saved.rejected = worktree.head()
+        saved.save(context)
+        raise
+    except (GitError, OSError) as error:
+        if repository.is_disk_full(error):
+            raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error
+        raise
+    blockers.resolve(context)
+    if commit != place.base:
+        _share(repository, commit, title, say)
+    elif ignored := worktree.ignored_files():
+        say(f"{title}: nothing to land. The worktree has only files that git ignores, such as {ignored[0]}")
+    saved.finished = Finished(saved.answer, commit, fitted(message, SAVED_TEXT_BYTES_MAX))
+    saved.answer = None
+    saved.save(context)
+    saved.finished = Finished(shortened_answer(answer), commit, message)
+
+
+def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
+    """Return the output for a finished checkpoint. With `lands`, first enqueue the branch's landing."""
+    assert saved.finished is not None
+    store, lease, place, finished = context.store, context.lease, saved.worktree, saved.finished
+    if finished.commit == place.base:
+        return {"answer": finished.answer, "branch": None}
+    git = repository.clone.git
+    includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
+    work = Work(
+        place.branch, finished.commit, place.base, tuple(saved.other_bases), includes, finished.message
+    )
+    if lands:
+        title = title_of(context.handover.title, lease.brief) or lease.task_id
+        locks = commit_check.alone_of(store, lease.task_id)
+        landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
+    return output_for(git, work, finished.answer)
+
+
+def _share(repository: Repository, commit: str, title: str, say: Callable[[str], object]) -> None:
+    """Push finished work for other machines. If that fails, this machine can still land it."""
+    if repository.remote is not None:
+        try:
+            repository.remote.push_work(commit)
+        except GitError as error:
+            say(
+                f"warning: only this machine can land '{title}', because the push of its work failed: {error}"
+            )

@@ -1,0 +1,112 @@
+"""A task's finished work, as it is stored in the task's output and passed on to other tasks."""
+
+from __future__ import annotations
+
+import os
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from tessera.swarm.git.command import Git
+
+RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
+# Limits that keep an output below the store's 1 MiB. Those in bytes apply to the text as JSON.
+ANSWER_BYTES_MAX: Final = 200_000
+DIFF_CHARS_MAX: Final = 200_000
+DIFF_BYTES_MAX: Final = 400_000
+FILES_BYTES_MAX: Final = 200_000
+COMMITS_MAX: Final = 100
+CommitId = Annotated[str, Meta(pattern=r"^[0-9a-f]{4,64}$")]
+
+
+class Work(Struct, frozen=True, omit_defaults=True):
+    """A commit that a task produced, with what is needed to build on it and to land it."""
+
+    branch: str
+    commit: CommitId
+    base: CommitId | None = None  # the commit of the target from which the task started
+    other_bases: tuple[CommitId, ...] = ()  # the bases of merged work, if `base` does not contain them
+    includes: tuple[CommitId, ...] = ()  # finished commits of other tasks that were merged into this one
+    message: str = ""  # the commit message under which the work lands
+
+    @property
+    def bases(self) -> list[str]:
+        """All commits from which this work, or work merged into it, started."""
+        return [commit for commit in (self.base, *self.other_bases) if commit]
+
+
+class Returned(Work, frozen=True, omit_defaults=True):
+    """Work that could not land. It is stored in the brief of the task that has to fix it."""
+
+    why: str = ""
+    times: int = 0  # how often the work has been sent back
+    task: str = ""  # the id of the user's original task
+    summary: str = ""  # the agent's first summary of the work
+
+
+def work_in(output: Any) -> Work | None:
+    """Return the work in a task's output, or None if the output names no commit."""
+    try:
+        return msgspec.convert({"branch": ""} | output, Work) if isinstance(output, dict) else None
+    except msgspec.ValidationError:
+        return None
+
+
+def split_brief(brief: Any) -> tuple[Any, Returned | None]:
+    """Separate the user's original brief from the work that was sent back with it, if any."""
+    try:
+        returned = msgspec.convert(brief[RETURNED], Returned)
+    except (KeyError, TypeError, msgspec.ValidationError):
+        return brief, None
+    return {name: value for name, value in brief.items() if name != RETURNED}, returned
+
+
+def title_of(title: str, brief: Any) -> str:
+    """Return a task's title without the details that follow the first line of its text.
+
+    A title that the store derives from a brief runs all lines together.
+    """
+    brief = split_brief(brief)[0]
+    for text in brief.values() if isinstance(brief, dict) else [brief]:
+        if isinstance(text, str) and text.strip():
+            first_line = " ".join(text.strip().partition("\n")[0].split())
+            is_derived = " ".join(text.split()).startswith(title.removesuffix("…"))
+            if is_derived and title.startswith(first_line):
+                return first_line
+    return title
+
+
+def output_for(git: Git, work: Work, answer: str) -> dict[str, Any]:
+    """Return a task's output: the agent's answer, and the work with its commits, files and diff."""
+    assert work.base is not None
+    span = f"{work.base}..{work.commit}"
+    log = git.text("log", "--format=%h %<(200,trunc)%s", f"--max-count={COMMITS_MAX}", span, "--")
+    patch = git.text("diff-tree", "-r", "--patch", "--find-renames", "--no-ext-diff", work.base, work.commit)
+    diff = fitted(patch[:DIFF_CHARS_MAX], DIFF_BYTES_MAX)
+    files = [os.fsencode(name).decode(errors="replace") for name in git.changed_files(work.base, work.commit)]
+    file_count = len(files)
+    while len(msgspec.json.encode(files)) > FILES_BYTES_MAX:
+        files = files[: len(files) * 3 // 4]
+    return {
+        "answer": answer,
+        **msgspec.json.decode(msgspec.json.encode(work)),
+        "commits": [line.rstrip() for line in log.split("\n") if line],
+        "files": files,
+        **({"file_count": file_count} if len(files) < file_count else {}),
+        "diff": diff if diff == patch else f"{diff}\n[truncated: `git diff {span}` shows everything]",
+    }
+
+
+def shortened_answer(answer: str) -> str:
+    """Shorten an agent's answer so that it fits in an output. Keep the end, where the conclusion is."""
+    end = fitted(answer[::-1], ANSWER_BYTES_MAX)[::-1]
+    return answer if len(end) == len(answer) else f"[the beginning was truncated]\n{end}"
+
+
+def fitted(text: str, size: int) -> str:
+    """Return as much of the beginning of a text as fits in about `size` bytes of JSON."""
+    text = text[:size]
+    while (excess := len(msgspec.json.encode(text)) - size - 2) > 0:
+        text = text[: -max(1, excess // 6)]  # no character takes more than six bytes
+    return text
