@@ -137,7 +137,7 @@ def _test_files(directory: Directory) -> list[str]:
 def _test_commands(runner: str, program: str) -> tuple[str, ...]:
     """Return the usual spellings of a test runner's command, without arguments."""
     arguments = " ".join(runner.split()[:2])
-    commands = [f"{python} {arguments}" for python in ("python", "python3")]
+    commands = [f"{python} {arguments}" for python in ("python", "python3", _PYTHON)]
     short = "pytest" if arguments == "-m pytest" else commands[0]
     return (short, *commands, *([f"{program} run {short}"] if program in ("uv", "poetry") else []))
 
