@@ -1,6 +1,6 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
-.PHONY: help demo quick test system-programs tmux postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
+.PHONY: help demo quick test system-programs tmux cargo postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
 	test-packages test-backends suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
@@ -60,10 +60,13 @@ test-backends:
 
 # Run serially, because apt-get takes a lock.
 system-programs:
-	$(MAKE) --no-print-directory --jobs 1 tmux postgres chromium
+	$(MAKE) --no-print-directory --jobs 1 tmux cargo postgres chromium
 
 tmux:
 	$(call needs,the wake tests,tmux vim nano less)
+
+cargo:
+	$(call needs,the swarm tests,cargo)
 
 postgres:
 	@command -v initdb > /dev/null || ls /usr/lib/postgresql/*/bin/initdb > /dev/null 2>&1 || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y postgresql > /dev/null; } \
