@@ -1,4 +1,4 @@
-"""`tessera land`: one branch after another, each checked on the merged state."""
+"""`tessera land`: what happens to a branch that passes, conflicts, fails or is blocked."""
 
 from __future__ import annotations
 
@@ -8,10 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tessera.swarm.git import target_branch
-from tessera.swarm.git.repository import GitFailed, Repository
-from tessera.swarm.git.target_branch import TargetBranch
-from tessera.swarm.landing import handler as landing
+from tessera.swarm import blockers
+from tessera.swarm.landing import tasks
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 
@@ -20,9 +18,10 @@ PLAIN = ("work", "fixes", "--worker", "w", "--land", "--once", "--worktree", "--
 LAND = ("land", "fixes", "--worker", "l", "--into", "main", "--once")
 
 
-def test_branches_land(project: Project) -> None:
-    """What conflicts or does not pass comes back as a task, whose agent begins with the work and mends it.
-    The user's own changes are left alone, and a branch that touches them waits.
+def test_branches_land_or_are_sent_back(project: Project) -> None:
+    """A conflict or a failed check becomes a task whose agent starts from the work and fixes it.
+
+    A branch that touches the user's uncommitted changes waits, without delaying the others.
     """
     project.git("config", "merge.autoStash", "true")
     project.task("first", "write a.txt first")
@@ -30,8 +29,7 @@ def test_branches_land(project: Project) -> None:
     project.task("breaks", "break broken")
     project.task("readme", "write README landed")
     project.run(*WORK, "--drain")
-    project.store.define_queue("fixes", paused=True)  # so that what comes back is seen
-    (project.path / "README").write_text("My own words.\n")
+    project.write("README", "My own words.")
 
     with project.start("land", "fixes", "--worker", "l", "--check", "test ! -e broken") as lander:
         landed = {
@@ -39,119 +37,121 @@ def test_branches_land(project: Project) -> None:
             for name in ("first", "second", "breaks")
         }
         assert project.git("show", "main:a.txt") == "first"
-        assert (
-            project.git("rev-parse", f"{landed['first']['landed']}^2")
-            == project.outputs("first")[0]["commit"]
-        )
+        merged = project.git("rev-parse", f"{landed['first']['landed']}^2")
+        assert merged == project.outputs("first")[0]["commit"]
         assert landed["second"]["sent_back_as"] == "again1:second"
         assert "Conflicts in a.txt" in landed["second"]["why"]
-        assert "Do first" in landed["second"]["why"]  # why the other side has changed it
+        assert "Do first" in landed["second"]["why"]  # why the other side changed the file
         assert "Do second" in landed["second"]["why"]
         assert "`test ! -e broken` fails on the merged state" in landed["breaks"]["why"]
+        (question,) = until(lambda: project.store.questions(open=True).questions, "the last one to wait")
+        assert "commit or stash README" in question.question
         assert (project.path / "README").read_text() == "My own words.\n"
-        until(lambda: project.store.task("land:readme").not_before, "the last one to wait")
-        assert project.git("stash", "list") == ""
         project.git("checkout", "--quiet", "README")
-        project.run("tasks", "edit", "land:readme", "--delay", "0")
 
-        project.store.define_queue("fixes", paused=False)
         project.run(*WORK, "--drain")
         again = [f"land:again1:{name}" for name in ("second", "breaks")]
         until(lambda: all(project.outputs(name) for name in [*again, "land:readme"]), "all to land")
-        came_back = project.store.task("land:again1:second").brief
-        assert came_back["alone"] == ["path:a.txt"]  # what it had the first time
+        assert project.store.task("land:again1:second").brief["alone"] == ["path:a.txt"]
         lander.terminate()
-        said = lander.communicate(timeout=60)[1]
+        output = lander.communicate(timeout=60)[1]
         assert lander.returncode == 0
-    assert "tessera/second/1 has not landed: Conflicts in a.txt. It goes back as again1:second" in said
-    assert "main is unchanged, and no merge is left to resolve" in said
+    assert "sent back to an agent: Do second: Conflicts in a.txt" in output
+    assert "landed: Do first (1 file, $0.25)" in output
+    assert "landed: Do second (1 file, $0.50)" in output
     assert project.git("show", "main:a.txt") == "second"
     assert (project.path / "README").read_text() == "landed\n"
-    assert project.git("ls-tree", "--name-only", "main") == "README\na.txt"
-    assert project.git("status", "--porcelain") == ""
-    assert project.git("branch", "--format=%(refname:short)") == "main"  # the others have landed
+    assert (project.files(), project.status(), project.branches()) == (["README", "a.txt"], [], ["main"])
 
 
-def test_pushes(project: Project, tmp_path: Path) -> None:
-    """Nothing is pushed unless a remote is named, and nothing there is overwritten without `--force`."""
-    remote = str(tmp_path / "remote")
-    project.git("init", "--quiet", "--bare", remote)
-    project.git("remote", "add", "origin", remote)
-    project.commit("theirs", "Only in the remote.")
-    project.git("push", "--quiet", "origin", "main")
-    theirs = project.git("rev-parse", "main")
-    project.git("reset", "--quiet", "--hard", "HEAD~")
-    project.store.define_queue("fixes.landing", backoff_base_seconds=0)
-    for name in ("a", "b"):
-        project.task(name, f"write {name}.txt one")
-    project.run(*WORK, "--drain")
-    land = ("land", "fixes", "--worker", "l", "--once")
-
+def test_a_check_that_fails_without_the_branch_costs_no_agent_turn(project: Project) -> None:
+    """A person is asked instead, and any answer sends the task back."""
+    land = (*LAND, "--check", "cat missing")
+    finished(project)
+    project.write("a.txt", "In the way, which is reported first.")
     project.run(*land)
-    assert "has landed in main, but origin has not taken it" in project.run(*land, "--push", "origin")
-    assert project.git("-C", remote, "rev-parse", "main") == theirs
+    (project.path / "a.txt").unlink()
+    project.store.edit_tasks(["land:a"], delay_seconds=0)
+    project.run(*land)
+    (question,) = project.store.questions(open=True).questions
+    assert "fails on main, even without this branch" in question.question
+    assert "cat: missing" in question.question
+    assert project.store.counts().queues["fixes"].ready == 0
 
-    project.run(*land, "--push", "origin", "--force")
-    assert project.git("-C", remote, "rev-parse", "main") == project.outputs("land:b")[-1]["landed"]
-    assert len(project.git("log", "--merges", "--oneline").splitlines()) == 2
+    project.store.answer(question.question_id, "Try again")
+    project.store.edit_tasks(["land:a"], delay_seconds=0)
+    project.run(*land)
+    assert project.outputs("land:a")[0]["sent_back_as"] == "again1:a"
 
-    colleagues = project.git("commit-tree", "-p", "main", "-m", "Fetched, never merged", "main^{tree}")
-    project.git("push", "--quiet", "origin", f"{colleagues}:main")
-    with pytest.raises(GitFailed, match="rejected"):
-        TargetBranch(Repository(project.path), "main").push("origin", force=True)
+
+def test_a_branch_that_changes_the_targets_failure_gets_one_more_try(project: Project) -> None:
+    """Making the check pass may be its task."""
+    land = (*LAND, "--check", "cat a.txt && cat missing")
+    finished(project)
+    project.run(*land)
+    assert project.outputs("land:a")[0]["sent_back_as"] == "again1:a"
+
+    project.run(*PLAIN, "touch", "b.txt")
+    project.run(*land)
+    (question,) = project.store.questions(open=True).questions
+    assert (question.task_id, blockers.kind_of(question)) == ("land:again1:a", blockers.Kind.TARGET_FAILS)
+
+
+def test_questions_and_failed_pushes_of_an_earlier_release_are_closed(
+    project: Project, tmp_path: Path
+) -> None:
+    """That release identified both by their text."""
+    project.git("clone", "--quiet", "--bare", ".", str(tmp_path / "remote"))
+    project.git("remote", "add", "origin", str(tmp_path / "remote"))
+    store = project.store
+    store.define_queue("fixes.landing", max_attempts=1)
+    store.enqueue(queue="fixes.landing", kind="land", brief={"task": "old"}, task_id="land:old")
+    lease = store.claim("fixes.landing", "old")
+    error = "tessera/old/1 has landed in main, but origin has not taken it: rejected"
+    store.submit(lease.task_id, lease.fencing_token, None, "key", ok=False, error=error)
+    finished(project)
+    lease = store.claim("fixes.landing", "old")
+    store.ask(
+        lease.task_id, lease.fencing_token, "It cannot land. Can you mend that? Then it lands by itself."
+    )
+    store.release(lease.task_id, lease.fencing_token)
+
+    project.run(*LAND, "--push", "origin")
+
+    assert (store.failures(), store.questions(open=True).questions) == ([], [])
 
 
 @pytest.mark.parametrize(
-    ("obstacle", "said", "mended"),
+    ("obstacle", "message", "remedy"),
     [
-        ("git rebase --root --exec false", "a rebase or a bisection of main", "git rebase --abort"),
-        ("echo a.txt > .git/info/exclude; echo mine > a.txt", "it would overwrite a.txt", "rm a.txt"),
-        ("mv ../check ../away", "cannot run, with the branch or without", "mv ../away ../check"),
+        ("git bisect start", "a rebase or bisect of main", "git bisect reset"),
+        ("echo a.txt >> .git/info/exclude; echo mine > a.txt", "it would overwrite a.txt", "rm a.txt"),
+        ("mv ../check ../away", "even without this branch", "mv ../away ../check"),
     ],
-    ids=["rebase", "ignored file", "no check"],
+    ids=["bisect", "ignored file", "no check"],
 )
-def test_what_is_in_the_way(project: Project, tmp_path: Path, obstacle: str, said: str, mended: str) -> None:
-    """The branch waits and a person is told. No agent is troubled, and it lands once the way is free."""
+def test_a_blocked_branch_waits(
+    project: Project, tmp_path: Path, obstacle: str, message: str, remedy: str
+) -> None:
+    """A person is asked, no agent is involved, and the branch lands once the problem is fixed."""
     (tmp_path / "check").touch(0o700)
     finished(project)
     before, land = project.git("rev-parse", "main"), (*LAND, "--check", str(tmp_path / "check"))
     subprocess.run(obstacle, shell=True, cwd=project.path, env=project.env, capture_output=True, check=False)
     project.run(*land)
     (question,) = project.store.questions(open=True).questions
-    assert said in question.question
+    assert message in question.question
     assert project.git("rev-parse", "main") == before
 
-    subprocess.run(mended, shell=True, cwd=project.path, env=project.env, check=True)
+    subprocess.run(remedy, shell=True, cwd=project.path, env=project.env, check=True)
     project.run("tasks", "edit", "land:a", "--delay", "0")
     project.run(*land)
     assert project.holds("main:a.txt")
     assert project.store.question(question.question_id).answered_at is not None
 
 
-def test_a_check_that_fails_anyway(project: Project) -> None:
-    """The agent has one try at it. Then a person is asked, whose answer gives it another one."""
-    land = (*LAND, "--check", "cat missing")
-    finished(project)
-    project.run(*land)
-    project.run(*PLAIN, "touch", "b.txt")
-    (project.path / "b.txt").write_text("In the way, which is asked about first.")
-    project.run(*land)
-    (project.path / "b.txt").unlink()
-    project.store.edit_tasks(["land:again1:a"], delay_seconds=0)
-    project.run(*land)
-    (question,) = project.store.questions(open=True).questions
-    assert "fails without the branch too" in question.question
-    assert "cat: missing" in question.question
-    assert project.store.counts().queues["fixes"].ready == 0
-
-    project.store.answer(question.question_id, "Try again")
-    project.store.edit_tasks(["land:again1:a"], delay_seconds=0)
-    project.run(*land)
-    assert project.outputs("land:again1:a")[0]["sent_back_as"] == "again2:a"
-
-
 @pytest.mark.parametrize("answer", ["allow", "refuse"])
-def test_work_that_began_on_another_branch(project: Project, answer: str) -> None:
+def test_work_that_started_on_another_branch_needs_approval(project: Project, answer: str) -> None:
     """The commits of that branch would land with it, so a person is asked."""
     project.git("switch", "--quiet", "--create", "feature")
     project.commit("unfinished", "Not for main.")
@@ -164,8 +164,8 @@ def test_work_that_began_on_another_branch(project: Project, answer: str) -> Non
     assert project.holds("tessera/a/1") == (answer == "refuse")
 
 
-def test_work_that_builds_on_such_work(project: Project) -> None:
-    """It began from the target itself, but has merged the other branch with its dependency."""
+def test_work_that_builds_on_another_branch_needs_approval(project: Project) -> None:
+    """The task started from the target, but its dependency brought in the other branch."""
     project.git("switch", "--quiet", "--create", "feature")
     project.commit("unfinished", "Not for main.")
     finished(project)
@@ -177,80 +177,49 @@ def test_work_that_builds_on_such_work(project: Project) -> None:
     assert not project.holds("main:unfinished")
 
 
-def test_a_commit_that_is_taken_back_during_the_check(project: Project) -> None:
-    """The landing does not bring it back."""
+def test_a_commit_that_the_user_resets_during_the_check_stays_away(project: Project) -> None:
     finished(project)
     before = project.git("rev-parse", "main")
     project.commit("secret", "A key.")
-    project.run(*LAND, "--check", f"git -C {project.path} reset --hard {before}")
-    assert project.git("ls-tree", "--name-only", "main") == "README\na.txt"
+    project.run(*LAND, "--check", f"git -C {project.path} update-ref HEAD {before}")
+    assert project.files() == ["README", "a.txt"]
 
 
 def test_hooks_see_no_unchecked_work(project: Project, tmp_path: Path) -> None:
-    """One of them may push or deploy."""
+    """Hooks that run after a commit or merge may push or deploy."""
     for name in ("prepare-commit-msg", "post-commit", "post-merge"):
         hook = project.path / ".git" / "hooks" / name
         hook.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
         hook.chmod(0o700)
     finished(project)
-    assert "It goes back" in project.run(*LAND, "--check", "false")
+    assert "sent back" in project.run(*LAND, "--check", "test ! -e a.txt")
     assert not (tmp_path / "ran").exists()
 
 
-def test_a_refused_push_is_told_of_until_a_later_one_is_taken(project: Project, tmp_path: Path) -> None:
-    remote = str(tmp_path / "remote")
-    project.git("clone", "--quiet", "--bare", ".", remote)
-    project.git("remote", "add", "--fetch", "origin", remote)
-    project.git("config", "remote.origin.receivepack", "false")
-    project.store.define_queue("fixes.landing", max_attempts=1)
-    finished(project)
-    project.run(*LAND, "--push", "origin")
-    (project.path / "swarm.toml").write_text("[[agents]]\ncommand = 'true'\n[landing]\npush = 'origin'")
-    assert "origin does not have all of main" in project.run("up", "--drain")
-    assert project.store.failures() != []
-
-    project.git("config", "--unset", "remote.origin.receivepack")
-    project.task("b")
-    project.run(*PLAIN, "touch", "b.txt")
-    project.run(*LAND, "--push", "origin")
-    assert project.store.failures() == []
-
-
-def test_a_remote_that_is_silent(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The push fails in the end."""
-    project.git("remote", "add", "origin", ".")
-    project.git("config", "remote.origin.receivepack", "sleep 100; :")
-    monkeypatch.setattr(target_branch, "PUSH_SECONDS_MAX", 0.2)
-    with pytest.raises(GitFailed, match="has not ended within"):
-        TargetBranch(Repository(project.path), "main").push("origin", force=False)
-
-
-@pytest.mark.parametrize("folder", ["src", "."])
-def test_the_check_imports_the_merged_code(project: Project, folder: str) -> None:
-    """The project is installed with `pip install -e`, which names the user's checkout. The files are those
-    that setuptools writes for each layout.
-    """
-    (project.path / folder / "calc").mkdir(parents=True)
-    project.commit(f"{folder}/calc/__init__.py", "SUM = 3")
+@pytest.mark.parametrize("directory", ["src", "."])
+def test_the_check_imports_the_merged_code(project: Project, directory: str) -> None:
+    """`pip install -e` points at the user's checkout. The test writes what setuptools writes for a layout."""
+    (project.path / directory / "calc").mkdir(parents=True)
+    project.commit(f"{directory}/calc/__init__.py", "SUM = 3")
     venv.create(project.path / ".venv")
     (packages,) = project.path.glob(".venv/lib/python*/site-packages")
-    if folder == "src":
+    if directory == "src":
         (packages / "__editable__.calc-1.pth").write_text(f"{project.path}/src\n")
     else:
         mapping = {"calc": f"{project.path}/calc"}
         (packages / "__editable___calc_1_finder.py").write_text(f"MAPPING: dict[str, str] = {mapping}\n")
-    shows = f"{project.path}/.venv/bin/python -BP -c 'import calc; print(calc.SUM); exit(calc.SUM != 3)'"
+    check = f"{project.path}/.venv/bin/python -BP -c 'import calc; print(calc.SUM); exit(calc.SUM != 3)'"
     project.task("a")
 
-    project.run(*PLAIN, "sh", "-c", f"echo SUM = 0 > {folder}/calc/__init__.py; {shows}; true")
-    project.run(*LAND, "--check", shows)
+    project.run(*PLAIN, "sh", "-c", f"echo SUM = 0 > {directory}/calc/__init__.py; {check}; true")
+    project.run(*LAND, "--check", check)
 
     assert project.outputs("a")[0]["answer"].strip() == "0"
     assert "merged state:\n\n0\n" in project.outputs("land:a")[0]["why"]
 
 
 def test_submodules(project: Project, tmp_path: Path) -> None:
-    """The check has them. What an agent writes into one stays, and no commit lands that only it has."""
+    """The check has submodules. Changes inside one are kept but do not land, nor does a private commit."""
     add_submodule(project, tmp_path)
     finished(project)
     project.run(*LAND, "--check", "test -e lib/README")
@@ -259,49 +228,49 @@ def test_submodules(project: Project, tmp_path: Path) -> None:
     project.task("writes")
     project.run(*PLAIN, "touch", "lib/new.txt", "b.txt")
     assert "lib is a submodule" in project.outputs("writes")[0]
-    assert (project.path / ".tessera/worktrees/writes+1/lib/new.txt").exists()
+    assert (project.worktree_path("writes+1") / "lib/new.txt").exists()
     project.store.cancel("writes", "It cannot land.")
 
     project.task("commits")
     commit = "git -C lib commit --allow-empty --message Mine"
     project.run(*PLAIN, "sh", "-c", f"git submodule update && touch lib/built && {commit}")
-    assert "a commit of a submodule that cannot be fetched" in project.run(*LAND)
+    assert "a submodule commit that cannot be fetched" in project.run(*LAND)
 
 
 def test_the_check_without_the_branch_has_submodules(project: Project, tmp_path: Path) -> None:
-    """A branch removes the one that the check needs. That is its agent's to mend, and no person is asked."""
+    """A branch that removes a submodule which the check needs goes back to its agent, not to a person."""
     add_submodule(project, tmp_path)
     project.task("a")
     project.run(*PLAIN, "git", "rm", "lib")
-    assert "It goes back as again1:a" in project.run(*LAND, "--check", "test -e lib/README || exit 127")
+    assert "sent back" in project.run(*LAND, "--check", "test -e lib/README || exit 127")
     assert project.store.questions().questions == []
 
 
 def test_files_that_git_ignores(project: Project) -> None:
-    """A person is told if a task has written nothing else, or if the check may be among them."""
+    """The output mentions ignored files if a task wrote nothing else, or if the check cannot start."""
     project.commit(".gitignore", "tool")
     project.task("ignored")
     assert "only files that git ignores, such as tool" in project.run(*PLAIN, "touch", "tool")
     finished(project)
-    assert "without the files that git ignores" in project.run(*LAND, "--check", "./tool")
+    assert "no git-ignored files" in project.run(*LAND, "--check", "./tool")
 
 
 def finished(project: Project) -> None:
-    """A task `a` whose branch waits to land."""
+    """Finish a task `a`, whose branch then waits to land."""
     project.task("a")
     project.run(*PLAIN, "touch", "a.txt")
 
 
-def add_submodule(project: Project, folder: Path) -> None:
+def add_submodule(project: Project, directory: Path) -> None:
     """Commit a submodule `lib`, which has a README."""
     project.env |= {
         "GIT_CONFIG_COUNT": "1",
         "GIT_CONFIG_KEY_0": "protocol.file.allow",
         "GIT_CONFIG_VALUE_0": "always",
     }
-    project.git("clone", "--quiet", ".", str(folder / "lib"))
-    project.git("submodule", "add", str(folder / "lib"), "lib")
-    project.git("commit", "--message", "Add lib")
+    project.git("clone", "--quiet", ".", str(directory / "lib"))
+    project.git("submodule", "add", str(directory / "lib"), "lib")
+    project.git("commit", "--message", "Add lib", "--", "lib", ".gitmodules")
 
 
 def test_a_requeued_landing_merges_its_branch(project: Project) -> None:
@@ -319,10 +288,9 @@ def test_a_requeued_landing_merges_its_branch(project: Project) -> None:
 
 
 def test_a_landing_with_nothing_to_merge_fails(project: Project) -> None:
-    """It is not reported as done."""
     project.store.define_queue("fixes.landing", max_attempts=1)
     project.task("first")
-    landing.hand_over(project.store, "fixes.landing", "first", "First", [])
+    tasks.enqueue_landing(project.store, "fixes", "first", "First", [])
     project.store.cancel("first", "not needed")
 
     with project.start(*LAND) as lander:

@@ -193,7 +193,7 @@ class Worktree:
 
     def _modified(self) -> list[str]:
         """Return the tracked files that differ from the index, without files that have conflicts."""
-        self.git.run("update-index", "-q", "--unmerged", "--refresh", exit_codes=(0, 1))
+        self.git.run("update-index", "--unmerged", "--refresh", exit_codes=(0, 1))
         fields = self.git.fields("diff-files", "--name-status", "--ignore-submodules", "-z")
         changes = list(zip(fields[::2], fields[1::2], strict=True))
         conflicts = {name for status, name in changes if status == "U"}
