@@ -184,7 +184,7 @@ clean:  ## remove installed and generated files
 	touch $@
 
 # The adapters of Claude Code and Codex are installed as users get them, while npm installs the programs.
-.venv/agents/installed: tests/system/agents/package.json src/tessera/swarm/runners/programs.py src/tessera/swarm/runners/npm_packages.py | .venv/dev
+.venv/agents/installed: tests/system/agents/package.json $(wildcard src/tessera/agent_programs/*.py) src/tessera/swarm/runners/npm_packages.py | .venv/dev
 	@command -v npm > /dev/null || { echo "the tests with agent programs need npm: install node 20 or newer"; exit 1; }
 	mkdir -p $(@D) && cp $< $(@D)
 	XDG_DATA_HOME=$(CURDIR)/$(@D)/data $(BIN)/python -m tests.system.agents.adapters & adapters=$$!; \

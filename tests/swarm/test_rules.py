@@ -58,7 +58,7 @@ def test_the_shell_wrapper_is_removed_from_a_command(command: str | list[str]) -
         ("You've hit your weekly limit \u00b7 resets Dec 28, 9am (Europe/Berlin)", "2026-12-28T08:00"),
         ("Claude AI usage limit reached|1798146000", "2026-12-24T21:00"),
         (
-            "You've hit your usage limit. Visit https://x.y to purchase more credits or try again at 8:05 PM.",
+            "You've hit your usage limit. Visit https://x.y to buy more credits or try again at 8:05 PM.",
             "2026-12-24T20:05",
         ),
         ("You've hit your usage limit. Try again in 3 days 5 hours.", "2026-12-27T23:30"),

@@ -1,10 +1,8 @@
-"""The handler behind `tessera work --agent`: a conversation with an agent program for each lease."""
+"""The handler behind `tessera work --agent`: each lease is one turn of a conversation with an agent."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -15,87 +13,96 @@ from tessera.core.limits import SECOND_US
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
-from tessera.swarm.runners import commit_check, task_prompt
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.conversation import CannotStart, Conversation, Ended, Turn
+from tessera.swarm.runners.choices import Choice, choices_of
+from tessera.swarm.runners.conversation import Conversation, Turn, TurnFailed
 from tessera.swarm.runners.handler import (
-    FOLDERS,
     PROGRESS_CHARS_MAX,
+    SCRATCH_PREFIX,
+    ProgramError,
     Settings,
-    Trouble,
-    WorktreeHandler,
-    save,
+    TaskHandler,
 )
 from tessera.swarm.runners.permissions import ALLOW, Request, Rules
-from tessera.swarm.runners.programs import Program, tool_server
+from tessera.swarm.runners.programs import Program, program_for, tool_server
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used, used_by
-from tessera.swarm.workspace import editable_installs
 from tessera.worker import Context, Failed, Unfit
+from tessera.worker.command_handler import lease_environment
 
-LAST_SECONDS: Final = 60.0  # of a lease, in which the agent is stopped and the task given back
-NOTE_SECONDS: Final = 2.0  # between two notes of what a turn has used
+RESERVED_SECONDS: Final = 60.0  # at the end of a lease, for stopping the agent and releasing the task
+USAGE_INTERVAL_SECONDS: Final = 2.0  # the least time between two records of a turn's usage
 
 
 @dataclass(frozen=True)
 class Agent:
-    """A program, with what it may do and use without a question."""
+    """A program, with what it may do and spend without approval."""
 
     program: Program
     rules: Rules
     budget: TaskBudget
 
 
-class AgentHandler(WorktreeHandler):
-    """Gives each lease to a process that speaks the Agent Client Protocol."""
+class AcpHandler(TaskHandler):
+    """Gives each lease to a program that implements the Agent Client Protocol (ACP)."""
 
     rules = task_prompt.FOR_AGENTS
     keeps_worktree = True
 
-    def __init__(self, settings: Settings, agents: Sequence[Agent]) -> None:
-        """The first one begins conversations. The others only go on with their own."""
+    def __init__(self, settings: Settings) -> None:
+        """Raise `InvalidRequest` if a program, including a fallback, is not installed."""
         super().__init__(settings)
-        self._agents = {agent.program.name: agent for agent in reversed(agents)}
+        self._agents: dict[Choice, Agent] = {}
+        for block in (self._block, *settings.spec.resumes):
+            rules, budget = Rules(block.allow), TaskBudget(block.task_usd, block.task_tokens)
+            for choice in choices_of(block):
+                self._agents.setdefault(choice, Agent(program_for(choice, settings.say), rules, budget))
+
+    def _agent(self, saved: Checkpoint) -> Agent:
+        choice = self._chooser.choice_of(saved)
+        assert choice is not None
+        return self._agents[choice]
 
     def _budget(self, saved: Checkpoint) -> TaskBudget:
-        return self._agents[saved.program].budget
+        return self._agent(saved).budget
 
-    def _goes_on(self, saved: Checkpoint, lease: Lease) -> bool:
-        """It does if it is here, and the attempt has not failed. With the work of children a new
-        one begins.
-        """
-        is_same = (saved.failures, saved.children) == (lease.failures, len(lease.children))
-        is_known = bool(saved.session) and saved.program in self._agents
-        folder = Path(saved.worktree.path)
-        return is_same and is_known and folder in self._worktrees.paths() and (folder / ".git").exists()
+    def _can_resume(self, saved: Checkpoint) -> bool:
+        return bool(saved.session) and self._chooser.choice_of(saved) is not None
 
     async def _work(
-        self, context: Context, saved: Checkpoint, prompt: str, used: Used
+        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
     ) -> str | Request | None:
-        budget, job, turn = self._budget(saved), ModelJob(context), None
-        with TemporaryDirectory(FOLDERS) as scratch:
-            conversation = Conversation(
-                self._agents[saved.program].program,
-                Path(saved.worktree.path),
-                scratch / "stderr",
-                partial(self._decide, saved),
-                lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
-                lambda run: budget.question(saved.decided, used.plus(run)),
-            )
-            try:
-                goes_on = await self._open(conversation, context, saved, used, scratch)
-                if saved.session and not goes_on:
-                    prompt = f"{self._from_the_start(context, saved)}\n\n{prompt}"
-                saved.session = conversation.session_id
-                await asyncio.to_thread(save, context, saved)
-                turn = await _turn(conversation, context, prompt, job)
-            except CannotStart as error:  # this machine's fault, not the task's
-                raise Unfit(str(error)) from InvalidRequest(str(error))
-            except Ended as error:
-                raise Trouble(str(error)) from error
-            finally:
-                await conversation.close()
-                await asyncio.to_thread(_note_end, conversation, job, turn)
-        if turn is None and goes_on and not (context.stopping or conversation.has_worked):
+        agent, job, turn = self._agent(saved), ModelJob(context), None
+        try:
+            with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
+                env = await asyncio.to_thread(self._environment, worktree, scratch)
+                env |= lease_environment(context.lease)
+                conversation = Conversation(
+                    agent.program,
+                    AcpProcess(agent.program, self._workspaces.launcher(worktree), env, scratch / "stderr"),
+                    partial(_decide, agent.rules, saved),
+                    lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
+                    lambda run: agent.budget.question(saved.decided, used.plus(run)),
+                )
+                try:
+                    is_resumed = await self._open(conversation, context, saved, used, scratch)
+                    if saved.session and not is_resumed:  # the program has lost the conversation
+                        situation = [task_prompt.unfinished_work(saved.worktree)]
+                        prompt = f"{self._first_prompt(context, saved, situation)}\n\n{prompt}"
+                    saved.session, saved.model = conversation.session_id, conversation.model
+                    await asyncio.to_thread(saved.save, context)
+                    turn = await _run_turn(conversation, context, prompt, job)
+                    saved.model = conversation.model  # some programs resolve an alias only during the turn
+                finally:
+                    await conversation.close()
+                    await asyncio.to_thread(_record_end, conversation, job, turn)
+        except CannotStart as error:  # a set-up problem, not the task's fault
+            raise Unfit(str(error)) from InvalidRequest(str(error))
+        except TurnFailed as error:
+            raise ProgramError(str(error)) from error
+        if turn is None and is_resumed and not (context.stopping or conversation.has_worked):
             raise Failed("the agent seems stuck: it has done nothing for the length of a whole lease")
         if turn is None:
             return None
@@ -106,77 +113,57 @@ class AgentHandler(WorktreeHandler):
     async def _open(
         self, conversation: Conversation, context: Context, saved: Checkpoint, used: Used, scratch: Path
     ) -> bool:
-        """Start the program and its session. Whether the session is the one of before."""
-        env = {**os.environ, **self._settings.store_env, **_about(context.lease)}
-        env |= await asyncio.to_thread(
-            commit_check.environment, self._repository, saved.worktree.path, scratch / "hooks", env
-        )
-        env |= editable_installs.environment(self._repository.root, saved.worktree.path, env)
-        before = await asyncio.to_thread(used_by, context.store, context.lease.task_id, saved.session)
-        await conversation.start(env)
-        goes_on = await conversation.open(
+        """Open and configure the session. Return True if it is the checkpoint's session, not a new one."""
+        session_cost = await asyncio.to_thread(used_by, context.store, context.lease.task_id, saved.session)
+        await conversation.start()
+        is_resumed = await conversation.open(
+            Path(saved.worktree.path),
             *tool_server(self._settings.store_env, scratch),
             saved.session or None,
-            before.usd,
+            session_cost.usd,
             usd_max=self._budget(saved).usd_left(saved.decided, used),
         )
-        if mode := self._agents[saved.program].program.mode:
-            await conversation.set_mode(mode)
-        return goes_on
-
-    def _from_the_start(self, context: Context, saved: Checkpoint) -> str:
-        """A prompt for an agent that knows nothing of the task yet, though its work has begun."""
-        return task_prompt.first(
-            context.lease, context.handover, saved.worktree, self.rules, own=self._settings.prompt, begun=True
-        )
-
-    def _decide(self, saved: Checkpoint, request: Request) -> str | None:
-        if request.key in saved.decided:
-            return saved.decided[request.key]
-        return ALLOW if self._agents[saved.program].rules.allow(request, saved.worktree.path) else None
+        await conversation.configure()
+        return is_resumed
 
 
-async def _turn(conversation: Conversation, context: Context, prompt: str, job: ModelJob) -> Turn | None:
-    """One turn; None if the worker has to stop before its end, or if the lease cannot last longer."""
-    turn, told = asyncio.ensure_future(conversation.ask(prompt)), asyncio.ensure_future(context.told())
-    noting = asyncio.ensure_future(_keep_noting(conversation, job))
+def _decide(rules: Rules, saved: Checkpoint, request: Request) -> str | None:
+    if request.key in saved.decided:
+        return saved.decided[request.key]
+    return ALLOW if rules.allow(request, saved.worktree.path) else None
+
+
+async def _run_turn(conversation: Conversation, context: Context, prompt: str, job: ModelJob) -> Turn | None:
+    """Run one turn. Return None if the worker must stop first, or if the lease is about to expire."""
+    turn = asyncio.ensure_future(conversation.ask(prompt))
+    interrupted = asyncio.ensure_future(context.told())
+    recording = asyncio.ensure_future(_keep_recording(conversation, job))
     try:
         await asyncio.wait(
-            {turn, told}, return_when=asyncio.FIRST_COMPLETED, timeout=_turn_seconds(context.lease)
+            {turn, interrupted}, return_when=asyncio.FIRST_COMPLETED, timeout=_turn_seconds(context.lease)
         )
         return turn.result() if turn.done() else None
     finally:
-        for one in (told, turn, noting):
-            one.cancel()
+        for future in (interrupted, turn, recording):
+            future.cancel()
 
 
-async def _keep_noting(conversation: Conversation, job: ModelJob) -> None:
+async def _keep_recording(conversation: Conversation, job: ModelJob) -> None:
     while True:
-        await conversation.news.wait()
-        conversation.news.clear()
+        await conversation.updated.wait()
+        conversation.updated.clear()
         await asyncio.to_thread(job.note, conversation.run)
-        await asyncio.sleep(NOTE_SECONDS)
+        await asyncio.sleep(USAGE_INTERVAL_SECONDS)
 
 
-def _note_end(conversation: Conversation, job: ModelJob, turn: Turn | None) -> None:
-    """Note what the turn has used, however it has ended."""
+def _record_end(conversation: Conversation, job: ModelJob, turn: Turn | None) -> None:
+    """Record the turn's final usage, however it ended."""
     run = conversation.run
     if turn is not None or conversation.has_worked or run.cost_usd:
         job.note(run, "completed" if turn is not None and turn.stop_reason == "end_turn" else "incomplete")
 
 
 def _turn_seconds(lease: Lease) -> float:
-    """How long a turn may take. Longer work goes on under another lease, in the same conversation."""
+    """Return the time limit of a turn. Longer work continues in the same conversation under a new lease."""
     seconds = (instant_us(lease.hard_expires_at) - instant_us(lease.claimed_at)) / SECOND_US
-    return seconds - min(LAST_SECONDS, seconds / 4)
-
-
-def _about(lease: Lease) -> dict[str, str]:
-    return {
-        "TESSERA_TASK_ID": lease.task_id,
-        "TESSERA_FENCING_TOKEN": str(lease.fencing_token),
-        "TESSERA_QUEUE": lease.queue,
-        "TESSERA_KIND": lease.kind,
-        "TESSERA_WORKER": lease.worker,
-        "TESSERA_ATTEMPT": str(lease.attempts),
-    }
+    return seconds - min(RESERVED_SECONDS, seconds / 4)

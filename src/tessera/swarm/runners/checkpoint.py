@@ -12,6 +12,7 @@ from tessera.swarm.runners.permissions import ALLOW, REFUSE, Request
 
 if TYPE_CHECKING:
     from tessera.queue.models import Lease
+    from tessera.swarm.runners.choices import Choice
     from tessera.worker import Context
 
 
@@ -38,7 +39,9 @@ class Checkpoint(Struct):
     finished: Finished | None = None
     other_bases: list[str] = []  # see `Work`
     includes: list[str] = []  # see `Work`
-    model: str | None = None
+    model: str | None = None  # as the program reports it, or else as configured
+    choice: str = ""  # the `Choice.key` of the program and settings in use
+    awaits_fallback: bool = False  # the account is paused, so a fallback continues in the same worktree
     answer: str | None = None  # the agent is done, but a setup problem kept its work from being committed
     rejected: str | None = None  # the commit that a hook or the file size limit rejected
 
@@ -56,6 +59,11 @@ class Checkpoint(Struct):
                 sentences.append(f"A person has answered: {msgspec.json.encode(given.input).decode()}")
         self.asked, self.parks = None, lease.parks
         return sentences
+
+    def use(self, choice: Choice) -> None:
+        """Record the program, model and account that work on the attempt from now on."""
+        self.choice, self.program = choice.key, choice.name
+        self.model, self.account = choice.model, choice.account
 
     def save(self, context: Context) -> None:
         """Store the checkpoint durably."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import hashlib
 import shlex
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 from msgspec import Struct
 
 from tessera.swarm.config import Agents
@@ -20,6 +22,11 @@ class Choice(Struct, frozen=True):
     account: str
     model: str | None = None  # None is the program's default
     mode: str | None = None
+
+    @property
+    def key(self) -> str:
+        """An id for checkpoints. It is a hash, because a command line can contain secrets."""
+        return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:12]
 
     def __str__(self) -> str:
         details = [self.model, self.account != self.name and f"account {self.account}"]

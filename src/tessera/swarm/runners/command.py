@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from pathlib import Path
 
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.swarm.git.worktree import Worktree
@@ -28,7 +27,7 @@ class ShellCommandHandler(TaskHandler):
         spec = settings.spec
         assert spec.agents is not None
         program, *args = spec.argv or ("/bin/sh", "-c", spec.agents.runs)
-        super().__init__(settings, Path(program if spec.argv else spec.agents.runs.split()[0]).name)
+        super().__init__(settings)
         self._argv = (os.path.abspath(program) if os.sep in program else program, *args)
         self._breaker = breaker
 

@@ -27,6 +27,8 @@ from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners import checkpoint, commit_check, earlier_work, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.choices import Choice
+from tessera.swarm.runners.fallback import Chooser
 from tessera.swarm.runners.permissions import ANSWER_SCHEMA, REFUSE, Request
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import is_limit, limited_until
@@ -65,12 +67,11 @@ class TaskHandler(ABC):
     continues_work: ClassVar[bool] = True  # the agent can continue from the files of an interrupted attempt
     keeps_worktree: ClassVar[bool] = False  # the worktree stays while the task is parked or released
 
-    def __init__(self, settings: Settings, program: str) -> None:
-        """`program` is the name of the agent program, for checkpoints and commit trailers."""
+    def __init__(self, settings: Settings) -> None:
         assert settings.spec.agents is not None
         self._settings = settings
         self._block = settings.spec.agents
-        self._program = program
+        self._chooser = Chooser(settings.limits, settings.spec.resumes, settings.say)
         self._repository = settings.repository
         self._workspaces = settings.workspaces
 
@@ -88,7 +89,7 @@ class TaskHandler(ABC):
             limits.failed(lease.task_id, str(error))
             raise Failed(f"git: {error}" if isinstance(error, GitError) else str(error)) from error
         finally:
-            limits.look_again()
+            limits.invalidate()
         if not isinstance(outcome, Park | Release):
             limits.succeeded()
         return outcome
@@ -133,16 +134,26 @@ class TaskHandler(ABC):
         kept = await asyncio.to_thread(self._resumable_worktree, previous, lease, news) if previous else None
         if previous is not None and kept is not None:
             saved, worktree = previous, kept
+            needs_agent = saved.answer is None
+            if needs_agent and not await asyncio.to_thread(
+                self._chooser.choose, context, saved, _title(context)
+            ):
+                return Release()
+            saved.awaits_fallback = False
+        elif choice := await asyncio.to_thread(self._chooser.choose, context, None, _title(context)):
+            saved, worktree, news = await asyncio.to_thread(self._begin, context, previous, choice)
         else:
-            saved, worktree, news = await asyncio.to_thread(self._begin, context, previous)
+            return Release()  # the last account was paused while this worker was claiming
         is_resumed, keep = kept is not None, False
         try:
             news += await asyncio.to_thread(self._prepare, context, saved, worktree, is_resumed)
-            prompt = (
-                task_prompt.resumed(lease, news) if is_resumed else self._first_prompt(context, saved, news)
-            )
+            if is_resumed and saved.session:
+                prompt = task_prompt.resumed(lease, news)
+            else:
+                unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
+                prompt = self._first_prompt(context, saved, [*unfinished, *news])
             outcome = await self._run_agent(context, saved, worktree, prompt)
-            keep = self.keeps_worktree and isinstance(outcome, Park | Release)
+            keep = (self.keeps_worktree or saved.awaits_fallback) and isinstance(outcome, Park | Release)
             return outcome
         except (asyncio.CancelledError, GitKilled, Stopped, Blocked):
             can_continue = saved.answer is not None or (self.keeps_worktree and bool(saved.session))
@@ -164,13 +175,13 @@ class TaskHandler(ABC):
         try:
             reply = over_budget or await self._work(context, saved, worktree, prompt, used)
         except ProgramError as error:
-            return await asyncio.to_thread(self._pause_or_fail, saved, str(error))
+            return await asyncio.to_thread(self._pause_or_fail, context, saved, str(error))
         if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
             return Release()  # the worker is stopping, or the agent has parked or split the task
         if isinstance(reply, Request):
             return await asyncio.to_thread(self._ask, context, saved, reply)
         if is_limit(reply):
-            return await asyncio.to_thread(self._pause_or_fail, saved, reply)
+            return await asyncio.to_thread(self._pause_or_fail, context, saved, reply)
         return await asyncio.to_thread(self._finish, context, saved, worktree, reply)
 
     # Before the agent runs
@@ -185,7 +196,8 @@ class TaskHandler(ABC):
     def _resumable_worktree(self, saved: Checkpoint, lease: Lease, news: list[str]) -> Worktree | None:
         """Return the worktree in which the attempt continues, or None if a new attempt must begin."""
         is_same_attempt = (saved.failures, saved.children) == (lease.failures, len(lease.children))
-        if not is_same_attempt or not (saved.answer is not None or self._can_resume(saved)):
+        takes_over = saved.awaits_fallback and self._shared_worktree() is None
+        if not is_same_attempt or not (saved.answer is not None or takes_over or self._can_resume(saved)):
             return None
         worktree = self._repository.worktrees.find(Path(saved.worktree.path).name)
         if (
@@ -200,7 +212,9 @@ class TaskHandler(ABC):
             news.append(f"Your worktree has moved to {worktree.path}. Work only there from now on.")
         return worktree
 
-    def _begin(self, context: Context, previous: Checkpoint | None) -> tuple[Checkpoint, Worktree, list[str]]:
+    def _begin(
+        self, context: Context, previous: Checkpoint | None, choice: Choice
+    ) -> tuple[Checkpoint, Worktree, list[str]]:
         """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt."""
         lease, repository = context.lease, self._repository
         try:
@@ -233,20 +247,19 @@ class TaskHandler(ABC):
         if lease.failures and (error_text := context.store.task(lease.task_id).last_error):
             situation.append(task_prompt.quoted("The last attempt failed with:", error_text))
         saved = Checkpoint(
-            program=self._program,
+            program=choice.name,
             session="",
             worktree=place,
             failures=lease.failures,
             parks=lease.parks,
             children=len(lease.children),
             decided={} if previous is None else previous.decided,
-            account=self._settings.limits.account,
             other_bases=merged.other_bases,
             includes=[
                 commit for commit in merged.includes if not interrupted or commit != interrupted.commit
             ],
-            model=self._block.model,
         )
+        saved.use(choice)
         saved.save(context)
         return saved, worktree, situation
 
@@ -315,20 +328,25 @@ class TaskHandler(ABC):
         self._settings.say(f"needs an answer (`tessera questions`): {_title(context)}: {request.question}")
         return Park(request.question, input_schema=ANSWER_SCHEMA)
 
-    def _pause_or_fail(self, saved: Checkpoint, error: str) -> Release:
-        """Pause the account and release the task if `error` is a usage limit. Otherwise raise `Failed`."""
+    def _pause_or_fail(self, context: Context, saved: Checkpoint, error: str) -> Release:
+        """Pause the account and release the task if `error` describes a usage limit, or raise `Failed`."""
         now_us = self._settings.runtime.now_us()
         limits = (limited_until(part, now_us) for part in (error, *error.splitlines()))
         until_us = next(filter(None, limits), None)
         if until_us is None:
             raise Failed(error)
+        assert saved.account is not None
         seconds = (until_us - now_us) / SECOND_US
         if self._settings.limits.pause_account(seconds, error.strip(), saved.account):
             self._settings.say(
                 f"{saved.program} has reached its account's usage limit: {error.strip()}\n"
                 f"It takes no tasks until {rfc3339(until_us)[:16]} UTC. This does not count as a failure."
             )
-        return Release(seconds)
+        wait_seconds = self._chooser.seconds_until_available(saved.account, seconds)
+        if wait_seconds < seconds:
+            saved.awaits_fallback = True
+            saved.save(context)
+        return Release(wait_seconds)
 
     def _finish(self, context: Context, saved: Checkpoint, worktree: Worktree, answer: str) -> dict[str, Any]:
         launcher = self._workspaces.launcher(worktree)

@@ -11,11 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from tessera.agent_programs import PROGRAMS
 from tessera.agent_programs.record import Adapter
 from tessera.core.errors import InvalidRequest
 from tessera.swarm.runners import npm_packages
+from tessera.swarm.runners.choices import Choice
 
 # -P keeps modules in the working directory from shadowing Tessera's own.
 TESSERA: Final = (sys.executable, "-P", "-m", "tessera.cli.main")
@@ -29,6 +31,8 @@ class Program(Struct, frozen=True):
     env: Mapping[str, str] = {}
     mode: str | None = None  # see `AgentProgram.acp_mode`
     labels_messages: bool = False  # see `AgentProgram.labels_messages`
+    model: str | None = None
+    model_is_in_command: bool = False
 
 
 def program(given: str, say: Callable[[str], object]) -> Program:
@@ -46,6 +50,19 @@ def program(given: str, say: Callable[[str], object]) -> Program:
     on_path = shutil.which(known.adapter.command)
     command = (on_path,) if on_path else install_adapter(known.adapter, say)
     return Program(given, command, {known.adapter.path_variable: path}, known.acp_mode, known.labels_messages)
+
+
+def program_for(choice: Choice, say: Callable[[str], object]) -> Program:
+    """Resolve a choice's program like `program`, and apply the choice's mode and model to it."""
+    found, known = program(choice.runs, say), PROGRAMS.get(choice.runs)
+    flags = known.model_arguments(choice.model) if known and not known.acp_model_option else ()
+    return replace(
+        found,
+        command=(*found.command, *flags),
+        mode=choice.mode or found.mode,
+        model=choice.model,
+        model_is_in_command=bool(flags),
+    )
 
 
 def install_adapter(adapter: Adapter, say: Callable[[str], object]) -> tuple[str, ...]:

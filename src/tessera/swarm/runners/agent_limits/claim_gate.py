@@ -26,7 +26,6 @@ class AgentLimits:
     Attributes:
         queues: All of the worker's queues.
         choices: The worker's program and model, followed by its fallbacks.
-        account: The account of the first choice.
         accounts: The pauses of all accounts.
     """
 
@@ -36,7 +35,6 @@ class AgentLimits:
         assert spec.agents is not None
         self.queues = list(spec.queues)
         self.choices = choices_of(spec.agents, spec.argv)
-        self.account = self.choices[0].account
         self.accounts = Accounts(store, runtime)
         self._runtime = runtime
         self._approvals = Approvals(store, spec.name, say, runtime)
@@ -62,15 +60,15 @@ class AgentLimits:
                     self._valid_until_us = self._runtime.elapsed_us() + int(self._poll_seconds * SECOND_US)
         return self._open_queues or self._poll_seconds
 
-    def look_again(self) -> None:
+    def invalidate(self) -> None:
         """Discard the cached decision. Call this after spending anything."""
         self._generation += 1
         self._valid_until_us = 0
 
-    def pause_account(self, seconds: float, reason: str, account: str | None = None) -> bool:
-        """Pause an account (default: the first choice's) for all workers. Return True if it was running."""
-        is_new = self.accounts.pause(account or self.account, seconds, reason)
-        self.look_again()
+    def pause_account(self, seconds: float, reason: str, account: str) -> bool:
+        """Pause an account for all workers. Return True if it was not paused before."""
+        is_new = self.accounts.pause(account, seconds, reason)
+        self.invalidate()
         return is_new
 
     def failed(self, task_id: str, error: str) -> None:

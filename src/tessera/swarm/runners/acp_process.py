@@ -1,0 +1,99 @@
+"""The process of an agent program, and the Agent Client Protocol (ACP) connection to it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+import subprocess
+from collections.abc import Awaitable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TypeVar
+
+import acp
+
+from tessera.swarm.runners.programs import Program
+from tessera.swarm.workspace.launcher import Launcher
+
+START_SECONDS: Final = 120.0  # for each set-up request; some programs load slowly on a busy machine
+GRACE_SECONDS: Final = 3.0  # between SIGTERM and SIGKILL
+LINE_BYTES_MAX: Final = 50 * 1024 * 1024  # a message may contain whole files
+STDERR_CHARS_SHOWN: Final = 2_000
+NOT_LOGGED_IN: Final = -32000  # an ACP error code
+
+T = TypeVar("T")
+
+
+class CannotStart(Exception):
+    """The program cannot work on any task: it does not start, is not logged in, or rejects a setting."""
+
+
+class AcpProcess:
+    """A running agent program. Call `connect` first and `close` last."""
+
+    def __init__(self, program: Program, launcher: Launcher, env: Mapping[str, str], log: Path) -> None:
+        """Start the program with its stderr in the file `log`. Raise `CannotStart` if that fails."""
+        self._name = program.name
+        self._launcher = launcher
+        self._log = log
+        pipe = subprocess.PIPE
+        with log.open("ab") as stderr:
+            try:
+                self._child = launcher.start(
+                    program.command, env={**env, **program.env}, stdin=pipe, stdout=pipe, stderr=stderr
+                )
+            except OSError as error:
+                raise CannotStart(f"cannot run {program.command[0]}: {error.strerror}") from error
+
+    async def connect(self, client: acp.Client) -> None:
+        """Open `connection`, which passes the program's requests and notifications to `client`."""
+        logging.getLogger("acp").setLevel(logging.CRITICAL)  # it logs every message that it does not know
+        reader, writer = await self._child.streams(LINE_BYTES_MAX)
+        self.connection = acp.connect_to_agent(client, writer, reader)
+
+    async def set_up(self, request: Awaitable[T], action: str, advice: str = "") -> T:
+        """Return the response to a request that precedes the first prompt, or raise `CannotStart`.
+
+        `action` completes "refused to …" in the error message, and `advice` follows it.
+        """
+        try:
+            return await asyncio.wait_for(request, START_SECONDS)
+        except TimeoutError:
+            raise CannotStart(f"{self._name} did not respond within {START_SECONDS:.0f} s") from None
+        except acp.RequestError as error:
+            self.check_login(error)
+            raise CannotStart(f"{self._name} refused to {action} ({error_text(error)}){advice}") from error
+        except (ConnectionError, EOFError):
+            raise CannotStart(f"{self._name} exited during start-up: {await self.exit_report()}") from None
+
+    def check_login(self, error: acp.RequestError) -> None:
+        """Raise `CannotStart` if an error means that the program is not logged in."""
+        if error.code == NOT_LOGGED_IN:
+            raise CannotStart(f"{self._name} is not logged in: start it once by hand to log in") from error
+
+    async def exit_report(self) -> str:
+        """Describe how the process exited, followed by the end of its stderr."""
+        status = "it closed the connection"
+        if await self._child.wait_async(GRACE_SECONDS):
+            code = self._child.exit_code()
+            status = f"exit code {code}" if code >= 0 else f"it was killed by {signal.Signals(-code).name}"
+        stderr = self._log.read_text(errors="replace")[-STDERR_CHARS_SHOWN:].strip()
+        return f"{status}: {stderr}" if stderr else status
+
+    async def close(self) -> None:
+        """Terminate the program and every process that it started."""
+        try:
+            with suppress(Exception):  # the connection is broken, or was never opened
+                await self.connection.close()
+            await self._child.stop_async(GRACE_SECONDS)
+        finally:
+            self._child.close_streams()
+        await asyncio.to_thread(self._launcher.end_processes)
+
+
+def error_text(error: acp.RequestError) -> str:
+    """Return an error's message, with the details that some programs attach to it."""
+    data = error.data
+    details = data.get("message") or data.get("details") if isinstance(data, dict) else data
+    return f"{error}: {details}" if isinstance(details, str) and details not in str(error) else str(error)

@@ -1,0 +1,88 @@
+"""Decide which program and model work on a task, and report every switch between them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from tessera.core.errors import NotFound
+from tessera.swarm.config import Agents
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.runners.agent_limits import AgentLimits
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.choices import Choice, choices_of, pick
+from tessera.swarm.runners.work import split_brief
+from tessera.worker import Context
+
+
+class Chooser:
+    """Applies one worker's `fallback` list to its tasks."""
+
+    def __init__(self, limits: AgentLimits, resumes: Sequence[Agents], say: Callable[[str], object]) -> None:
+        """`resumes` are other blocks, whose programs only continue their own conversations."""
+        self._accounts = limits.accounts
+        self._own = limits.choices
+        self._known = [*self._own, *(choice for block in resumes for choice in choices_of(block))]
+        self._say = say
+        self._has_left_first_choice = False  # because its account was paused
+
+    def choice_of(self, saved: Checkpoint) -> Choice | None:
+        """Return the choice that continues an attempt, or None if this worker lacks the attempt's program.
+
+        If the settings have changed since the attempt began, the first choice with its program is used.
+        """
+        same_program = [choice for choice in self._known if choice.name == saved.program]
+        exact = [choice for choice in same_program if choice.key == saved.choice]
+        return next(iter(exact or same_program), None)
+
+    def choose(self, context: Context, resumed: Checkpoint | None, title: str) -> Choice | None:
+        """Return the choice for a lease, or None if all accounts are paused.
+
+        `resumed` is the attempt that the lease continues, if any. It keeps its choice unless the account is
+        paused, and is otherwise updated to the new one.
+        """
+        paused = self._accounts.paused()
+        current = resumed and self.choice_of(resumed)
+        if resumed is not None and current is not None and current.account not in paused:
+            resumed.use(current)
+            return current
+        retries = self._retries(context)
+        chosen, planned = pick(self._own, retries, paused), pick(self._own, retries, ())
+        if chosen is None or planned is None:
+            return None
+        first = self._own[0]
+        if resumed is not None:
+            self._say(f"switching from {current or resumed.program} to {chosen}: {title} (usage limit)")
+            # A session keeps its model, so only a new one returns to the program's default.
+            if current is None or current.runs != chosen.runs or (current.model and not chosen.model):
+                resumed.session = ""
+            resumed.use(chosen)
+        elif chosen != planned:
+            self._say(f"switching from {planned} to {chosen}: {title} (usage limit)")
+        elif chosen != first:
+            reason = "the last attempt failed" if context.lease.failures else "its work was sent back"
+            self._say(f"falling back to {chosen}: {title} ({reason})")
+        elif self._has_left_first_choice:
+            self._say(f"switching back to {first}: {title} (the usage limit has reset)")
+        if chosen == first or first.account in paused:
+            self._has_left_first_choice = chosen != first
+        return chosen
+
+    def seconds_until_available(self, account: str, pause_seconds: float) -> float:
+        """Return how long a task must wait now that its account is paused: 0 if a fallback is available."""
+        paused = self._accounts.paused()
+        if account not in paused:  # the pause was not recorded, so the next lease would not switch
+            return pause_seconds
+        others = (paused.get(choice.account, 0) for choice in self._own if choice.account != account)
+        return min([pause_seconds, *others])
+
+    def _retries(self, context: Context) -> int:
+        """Count how often the user's task has failed or was sent back by the merge queue."""
+        lease, store = context.lease, context.store
+        retries = lease.failures
+        if len(self._own) > 1 and split_brief(lease.brief)[1] is not None:
+            for task_id in landing_tasks.attempts_of(store.task(lease.task_id))[:-1]:
+                retries += 1
+                with suppress(NotFound):  # deleted after its retention period
+                    retries += store.task(task_id).failures
+        return retries
