@@ -28,6 +28,14 @@ if TYPE_CHECKING:
 
 Body = Callable[..., None]
 
+key_file = click.option(
+    "--key-file",
+    envvar="TESSERA_KEY_FILE",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False),
+    help="Use the API key in this file.",
+)
+
 
 def takes_store(body: Body) -> Body:
     """Add `--store` and `--key-file` to a command, and pass the open store as its first argument.
@@ -60,13 +68,7 @@ def takes_swarm_store(body: Body) -> Body:
 
 
 def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agents: bool = False) -> Body:
-    @click.option(
-        "--key-file",
-        envvar="TESSERA_KEY_FILE",
-        metavar="FILE",
-        type=click.Path(exists=True, dir_okay=False),
-        help="Use the API key in this file.",
-    )
+    @key_file
     @takes_url
     @functools.wraps(body)
     def command(url: str, *args: Any, key_file: str | None, **options: Any) -> None:
@@ -182,12 +184,16 @@ def default_store_path(path: str) -> str:
     """Find the default store file, given its relative path.
 
     Look in the current directory first. If the file is not there, use the repository's root directory, but
-    only if that directory has a `swarm.toml`.
+    only if that directory has a `swarm.toml`. There the file is usually a link into the git directory. If
+    `git clean` has removed the link, use the file behind it.
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
         if all(os.path.exists(os.path.join(directory, name)) for name in ("swarm.toml", ".git")):
-            return path if directory == here else os.path.normpath(os.path.join(directory, path))
+            usual, real = (os.path.join(directory, parent, path) for parent in ("", ".git/tessera"))
+            if not os.path.lexists(usual) and os.path.exists(real):
+                return os.path.normpath(real)
+            return path if directory == here else os.path.normpath(usual)
         directory = os.path.dirname(directory)
     return path
 
@@ -467,6 +473,12 @@ def _current_token(ctx: click.Context, param: click.Parameter, given: int) -> in
 lease = combined(task, click.argument("fencing_token", metavar="TOKEN", type=int, callback=_current_token))
 worker = click.option(
     "--worker", required=True, metavar="NAME", help="The worker's name, as shown in the event log."
+)
+swarm_config = click.option(
+    "--config",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False),
+    help="Use [workspace] and [landing] of this swarm.toml.",
 )
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."

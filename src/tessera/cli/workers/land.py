@@ -1,10 +1,9 @@
-"""`tessera land`: merge finished branches, each once a command has passed on the merged state."""
+"""`tessera land`: a merge queue for the branches that agents have finished."""
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -16,22 +15,23 @@ if TYPE_CHECKING:
 
 @click.command()
 @options.queue
-@click.option("--check", metavar="COMMAND", help="Must pass on the merged state, such as 'make test'.")
-@click.option("--into", metavar="BRANCH", help="The target.  [default: the branch that is checked out]")
+@click.option("--check", metavar="COMMAND", help="Must pass on the merged result, such as 'make test'.")
+@click.option("--into", metavar="BRANCH", help="The target branch.  [default: current]")
 @click.option(
     "--repository",
-    metavar="FOLDER",
+    metavar="DIR",
     default=".",
     show_default=True,
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="The git repository.",
 )
-@click.option("--push", metavar="REMOTE", help="Push the target branch there after each landing.")
-@click.option("--force", is_flag=True, help="Push also if the branch was rewritten here.")
+@options.swarm_config
+@click.option("--push", metavar="REMOTE", help="Land on this remote's branch, then update the local branch.")
+@click.option("--force", is_flag=True, help="Push even if you have rewritten the local branch.")
 @options.worker
-@click.option("--once", is_flag=True, help="Wait for a branch, land it, then end.")
-@click.option("--drain", is_flag=True, help="End when no branch of the queue is left to land.")
-@click.option("--quiet", is_flag=True, help="Say nothing about branches that have landed.")
+@click.option("--once", is_flag=True, help="Wait for one branch, land it and exit.")
+@click.option("--drain", is_flag=True, help="Exit when no branch is left to land.")
+@click.option("--quiet", is_flag=True, help="Do not report branches that land.")
 @options.takes_store
 def land(
     store: Tessera,
@@ -40,37 +40,38 @@ def land(
     check: str | None,
     into: str | None,
     repository: Path,
-    quiet: bool,
+    config: str | None,
     push: str | None,
     force: bool,
-    **how: Any,
+    once: bool,
+    drain: bool,
+    quiet: bool,
 ) -> None:
-    """Merge the branches that agents have finished, one at a time.
+    """Check and merge the branches that agents have finished.
 
-    A branch is merged in a worktree of its own. If the command of --check passes there, the target branch
-    moves forward to the merge. What conflicts or fails goes back to the queue as a task, with the reason, and
-    its agent begins with the branch's work. Nothing is pushed without --push.
+    Ready branches are merged in a separate worktree. If the --check command passes there, the target branch
+    is fast-forwarded to the result. A branch that conflicts or fails the check returns to the queue as a new
+    task, with the reason, and its agent starts from the branch's work. Nothing is pushed without --push.
 
-    If the target branch is checked out, its files change with it. Changes of your own that are in the way are
-    left alone, and the branch waits for them.
+    If the target branch is checked out, its files are updated too. Your uncommitted changes are never
+    overwritten: the branch waits until you commit or stash them. Flags override the settings from --config.
 
     \b
     Example:
       tessera work fixes --worker a1 --agent claude --land &
       tessera land fixes --worker lander --check "make test"
     """
-    from tessera.cli.workers.reporter import TerminalReporter
-    from tessera.swarm.git.repository import Repository
-    from tessera.swarm.landing.handler import LandingHandler, define_queue_for
-    from tessera.worker import Worker
+    from tessera.cli.workers import worker_spec
+    from tessera.cli.workers.reporter import TerminalReporter, warn
+    from tessera.swarm.landing import lander
+    from tessera.swarm.spec import WorkerSpec
 
-    if force and push is None:
-        raise click.UsageError("--force is about a push: name the remote with --push")
-    place = Repository(repository)
-    into = into or place.current_branch()
-    place.commit_of(into)
-    lander = Worker(define_queue_for(store, queue), store, name=worker, listener=TerminalReporter(quiet))
-    lander.handles()(
-        LandingHandler(place, into, check, partial(click.echo, err=True), push=push, force=force)
+    try:
+        workspace, landing = worker_spec.sections(config, check=check, into=into, push=push, force=force)
+    except ValueError:
+        raise click.UsageError("--force needs a remote: name the remote with --push") from None
+    spec = WorkerSpec(
+        worker, str(repository.absolute()), (queue,), workspace=workspace, landing=landing, poll_seconds=1
     )
-    lander.run(**how)
+    runner = lander.create_worker(spec, store, warn, TerminalReporter(quiet), once=once, quiet=quiet)
+    runner.run(once=once, drain=drain)

@@ -27,11 +27,13 @@ class TerminalReporter:
         self._holder = "command"
         self._agent_outcomes: dict[tuple[str, int], str] = {}  # by task id and attempt
 
-    def watch_agent(self, handler: Handler) -> Handler:
+    def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
         """Wrap an agent's async handler, so that the progress line can show how the attempt ended.
 
         The wrapper detects whether the agent parked (suspended) its task or split it.
         """
+        if not is_agent:
+            return handler
         self._holder = "agent"
 
         async def watched(lease: Lease, context: Context) -> Any:

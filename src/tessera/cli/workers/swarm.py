@@ -1,9 +1,8 @@
-"""`tessera init`, `up`, `down` and `open`: agents on a repository, from one file."""
+"""`tessera up`, `down` and `open`: run the agents that `swarm.toml` describes."""
 
 from __future__ import annotations
 
 import os
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,147 +15,116 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option(
-    "--agent",
-    "agents",
-    multiple=True,
-    metavar="PROGRAM",
-    help="Repeatable.  [default: claude, codex and opencode, as far as installed]",
-)
-@click.option(
-    "--count",
-    type=click.IntRange(1, 100),
-    default=2,
-    show_default=True,
-    metavar="N",
-    help="How many agents of each program.",
-)
-@click.option(
-    "--check",
-    metavar="COMMAND",
-    help="Must pass before a branch lands.  [default: how the repository's tests run]",
-)
-@click.option("--live", is_flag=True, help="Sessions in terminals that you can sit down at.")
-def init(agents: tuple[str, ...], count: int, check: str | None, live: bool) -> None:
-    """Write `swarm.toml`, which says which agents work on this repository.
-
-    A repository without a commit gets an empty one, for agents to begin from. A file that is there is kept.
-
-    \b
-    Example:
-      tessera init
-      tessera init --agent claude --count 4 --check "make test"
-    """
-    import shutil
-
-    from tessera.core.errors import InvalidRequest
-    from tessera.swarm import config as swarm_file
-    from tessera.swarm.git.repository import Repository
-
-    repository = Repository(Path.cwd(), begin=True)
-    path = repository.root / swarm_file.FILE
-    if path.exists():
-        raise InvalidRequest(f"{path} is there already: edit it, or remove it first")
-    found = agents or [name for name in ("claude", "codex", "opencode") if shutil.which(name)]
-    if not found:
-        raise InvalidRequest("no agent program is installed here that Tessera knows: name one with --agent")
-    for agent in found:
-        if not any(map(shutil.which, agent.split()[:1])):
-            click.echo(f"warning: {agent} is not installed, or not in the PATH", err=True)
-    check = check or swarm_file.command_for_tests(repository.root)
-    path.write_text(swarm_file.written(found, count, check, live=live))
-    click.echo(f"{path}: {', '.join(found)}, {count} of each. Branches land after: {check or 'no check'}")
-    click.echo("Next: tessera up TASKS.txt   (one task to a line)")
-
-
-@click.command()
 @click.argument("tasks", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--drain", is_flag=True, help="End when all has landed. Exit code 1 if a task has died.")
-@click.option("--unit", is_flag=True, help="Start nothing: print a unit by which systemd runs this.")
-@click.option("--launchd", is_flag=True, help="The same for launchd: put it into ~/Library/LaunchAgents.")
+@click.option("--drain", is_flag=True, help="Exit when no task is left to run or land.")
+@click.option("--unit", is_flag=True, help="Print a systemd unit that runs this command, and exit.")
+@click.option("--launchd", is_flag=True, help="Print a launchd job for ~/Library/LaunchAgents, and exit.")
+@options.key_file
 @options.takes_url
-def up(url: str, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> None:
-    """Start the agents that `swarm.toml` names, and keep them running.
+def up(url: str, key_file: str | None, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> None:
+    """Start the agents in `swarm.toml` and keep them running.
 
-    They run until Ctrl-C or `tessera down`.
+    They run until Ctrl-C or `tessera down`. First the remote is fetched, and the setup command and the check
+    run once on the target branch.
 
-    TASKS is a list of tasks: one to a line, or the items of lists in Markdown, each with what is indented
-    below it. They begin in that order. The same words are never done twice. A line may end with what no other
-    task may use meanwhile, and with an effect class: alone=path:src effect=write-repo. More tasks come by
-    `tessera enqueue`.
+    TASKS is a task list: one task per line, or Markdown list items with their indented lines. Tasks start in
+    that order, and the same text never runs twice. A line may end with resources to lock and an effect
+    class: alone=path:src effect=write-repo. Add more tasks with `tessera enqueue`.
 
-    Makes the store and the queues if they are missing. A process that ends is started again, with growing
-    pauses. When the agents end, their tasks are given back; their conversations go on after the next `up`.
+    The store, the queues and the target branch are created if they are missing. A process that exits is
+    restarted with backoff. When the agents stop, their tasks are released, and their conversations resume
+    after the next `tessera up`.
+
+    With --drain, the exit code is 1 if a task failed, could not land, or stays blocked by a problem that you
+    must fix. Questions from agents are waited for.
 
     \b
     Example:
       tessera up TASKS.txt --drain
       tessera up
     """
-    import tessera
-    from tessera.core.errors import InvalidRequest
     from tessera.core.runtime import real_runtime
-    from tessera.core.store_urls import is_service
-    from tessera.swarm import config as swarm_file
-    from tessera.swarm import task_lists
+    from tessera.swarm import config, task_lists
+    from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.repository import Repository
-    from tessera.swarm.supervisor import processes as supervisor
-    from tessera.swarm.supervisor import units
-    from tessera.swarm.supervisor import up as swarm_up
+    from tessera.swarm.supervisor import default_store, processes, units, validation
+    from tessera.swarm.supervisor.advice import LINES_MAX, Advice
+    from tessera.swarm.supervisor.progress import say
+    from tessera.swarm.supervisor.up import RunningSwarm
+    from tessera.worker.command_handler import store_environment
 
-    if is_service(url):
-        raise InvalidRequest("name the store's file or database: `tessera up` starts the service itself")
-    repository, say = Repository(Path.cwd()), partial(click.echo, err=True)
-    swarm = swarm_file.read(repository.root / swarm_file.FILE)
+    checkout = Checkout(Path.cwd())
+    swarm = config.read(checkout.root / config.FILE)
     listed = [] if tasks is None else task_lists.read(tasks, swarm.queues[0])
-    swarm_up.refuse_tasks_for_nobody(listed, swarm)
-    place = _place(url)
-    if unit:
-        programs = [one.runs.split()[0] for one in swarm.agents for _ in range(one.count)]
-        click.echo(units.systemd(repository, place, programs, os.environ), nl=False)
+    validation.require_agents_for(listed, swarm)
+    env = {**os.environ, **store_environment(url, key_file)}
+    if unit or launchd:
+        env["TESSERA_STORE"] = _without_password(env["TESSERA_STORE"])
+        programs = [block.runs.split()[0] for block in swarm.agents for _ in range(block.count)]
+        text = units.systemd(checkout.root, programs, env) if unit else units.launchd(checkout.root, env)
+        click.echo(text, nl=False)
         return
-    if launchd:
-        click.echo(units.launchd(repository, place, os.environ), nl=False)
-        return
-    swarm_up.refuse_missing_programs(swarm, say)
-    repository.ignore(place)
-    with (
-        supervisor.Signals() as signals,
-        supervisor.only_one(repository.folder(supervisor.LOCK)),
-        tessera.open(url) as store,
-    ):
-        env = {**os.environ, "TESSERA_STORE": place}
-        running = swarm_up.RunningSwarm(swarm, repository, store, env, say, real_runtime())
-        if tasks is not None:
-            for task in listed:  # the tasks of a batch would be equally old, and begin in any order
-                store.enqueue(task)
-            say(f"tasks from {tasks}: {len(listed)}, on the queue {swarm.queues[0]}")
-            for left in task_lists.not_listed(store, swarm.queues[0], listed):
-                say(f"still to do, but not in this list: {left.title} (tessera cancel {left.task_id} WHY)")
-        say("tessera top   shows who does what, and what agents ask you")
-        if not running.run(signals, drain=drain) and drain:
-            raise click.exceptions.Exit(1)
+    validation.require_programs(swarm, say)
+    advice = Advice(_store_flags(url, key_file))
+    with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):
+        checkout.ignore_store(env["TESSERA_STORE"])
+        env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
+        repository = Repository(checkout.root, swarm.landing, say)
+        with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
+            running = RunningSwarm(swarm, repository, store, env, advice, say, real_runtime())
+            if tasks is not None:
+                for task in listed:  # the tasks of a batch would be equally old, and start in any order
+                    store.enqueue(task)
+                say(f"tasks from {tasks}: {len(listed)}, on the queue {swarm.queues[0]}")
+                unlisted = task_lists.not_listed(store, swarm.queues[0], listed)
+                for other in unlisted[:LINES_MAX]:
+                    cancel = advice.command("cancel", other.task_id, "Not needed")
+                    say(f"still to do, but not in this list: {other.title}. To cancel it: {cancel}")
+                if len(unlisted) > LINES_MAX:
+                    say(f"and {len(unlisted) - LINES_MAX:,} more from earlier lists")
+            succeeded = running.run(signals, {task["task_id"] for task in listed}, drain=drain)
+    if drain and not succeeded:
+        raise click.exceptions.Exit(1)
 
 
-def _place(url: str) -> str:
-    """The store's URL for processes that work in other folders."""
-    return url if "://" in url else str(Path(url).absolute())
+def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
+    """Return the flags with which the user selected the store and the key on the command line."""
+    ctx, typed = click.get_current_context(), click.core.ParameterSource.COMMANDLINE
+    has_store = ctx.get_parameter_source("url") is typed or ctx.find_root().params.get("store")
+    has_key = key_file is not None and ctx.get_parameter_source("key_file") is typed
+    return (
+        *(("--store", _without_password(url)) if has_store else ()),
+        *(("--key-file", str(key_file)) if has_key else ()),
+    )
+
+
+def _service_key(url: str, key_file: str | None) -> str | None:
+    """Return the key with which to reach a service. For any other store, a key restricts only the workers."""
+    from tessera.core.store_urls import is_service
+
+    return options.read_key(key_file) if key_file and is_service(url) else None
+
+
+def _without_password(url: str) -> str:
+    from tessera.core.store_urls import is_database
+    from tessera.storage.postgres.redacted import shown
+
+    return shown(url) if is_database(url) else url
 
 
 @click.command()
-@click.option("--finish", is_flag=True, help="Let them finish the tasks at hand first, and land these.")
-@click.option(
-    "--undo", is_flag=True, help="Remove `swarm.toml` and whatever else `init` and `up` have set here."
-)
+@click.option("--finish", is_flag=True, help="Let running tasks finish and land first.")
+@click.option("--undo", is_flag=True, help="Also remove `swarm.toml` and all that `init` and `up` added.")
+@options.key_file
 @options.takes_url
-def down(url: str, finish: bool, undo: bool) -> None:
-    """End the agents of this repository.
+def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
+    """Stop this repository's agents.
 
-    Waits until their tasks are given back. What an agent has written and said is kept for the next `up`.
-    Then it lists what has not landed, also if no agents were up.
+    Waits until their tasks are released. Their files and conversations are kept for the next `tessera up`.
+    Then lists the work that has not landed, even if no agents were running.
 
-    With --undo the repository is as before, but for the commits. Branches that are not merged stay, and so
-    does the store with its tasks.
+    With --undo, the repository returns to its earlier state, except for the commits. Unmerged branches are
+    kept, and so is the store with its tasks.
 
     \b
     Example:
@@ -166,42 +134,46 @@ def down(url: str, finish: bool, undo: bool) -> None:
     import signal
     from contextlib import suppress
 
-    from tessera.core.errors import InvalidRequest
-    from tessera.swarm import config as swarm_file
-    from tessera.swarm.git.repository import Repository
-    from tessera.swarm.supervisor import leftovers, pages_key
-    from tessera.swarm.supervisor import processes as supervisor
+    from tessera.core.errors import TesseraError
+    from tessera.swarm import config
+    from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
+    from tessera.swarm.supervisor import leftovers, processes, task_status, web_ui_key
     from tessera.swarm.supervisor.undo import clear
+    from tessera.worker.command_handler import store_environment
 
-    repository = Repository(Path.cwd())
+    checkout = Checkout(Path.cwd())
+    control, key = checkout.root / CONTROL_DIRECTORY, _service_key(url, key_file)
     if finish:
-        click.echo("waiting for the tasks at hand: `tessera top` shows them, `tessera down` ends them now")
-    was_up = supervisor.end(
-        repository.folder(supervisor.LOCK), supervisor.FINISH if finish else signal.SIGTERM
-    )
-    click.echo("the agents have ended" if was_up else "no agents were up")
-    if undo:
-        if repository.folder(pages_key.FILE).exists():
-            with options.opened(url, None, makes=False) as store:
-                pages_key.revoke_all(store, repository)
-        clear(repository, _place(url), click.echo)
+        click.echo("waiting for running tasks: `tessera top` shows them, and `tessera down` stops them now")
+    was_running = processes.end(control / processes.LOCK, processes.FINISH if finish else signal.SIGTERM)
+    click.echo("the agents have stopped" if was_running else "no agents were running")
+    workspace, target = config.Workspace(), checkout.commit_of("HEAD")
+    tasks: list[task_status.UserTask] = []
+    with suppress(TesseraError):  # stopping must work without a valid `swarm.toml`, and without a store
+        swarm = config.read(checkout.root / config.FILE)
+        workspace, target = swarm.workspace, checkout.commit_of(swarm.landing.into or "HEAD")
+        if checkout.task_branches():
+            with options.opened(url, key, makes=False, retries=1) as store:
+                tasks = [task for queue in swarm.queues for task in task_status.of_queue(store, queue)]
+    if not undo:
+        for line in leftovers.report(checkout, target, tasks):
+            click.echo(line)
         return
-    into = "HEAD"
-    with suppress(InvalidRequest):  # agents can be ended whatever has become of the file
-        into = repository.commit_of(swarm_file.read(repository.root / swarm_file.FILE).landing.into or into)
-    for line in leftovers.report(repository, into):
-        click.echo(line)
+    if (control / web_ui_key.FILE).exists():
+        with options.opened(url, key, makes=False) as store:
+            web_ui_key.revoke_all(store, checkout)
+    clear(checkout, workspace, store_environment(url, None)["TESSERA_STORE"], tasks, click.echo)
 
 
 @click.command()
 @click.argument("name", metavar="SESSION_OR_TASK")
 @options.takes_swarm_store
 def open(store: Tessera, name: str) -> None:
-    """Sit down at a live session, or open the conversation of a task's agent.
+    """Attach to a live session, or open a task's conversation.
 
-    F12 leaves a live session, which goes on. Of any other agent you get a copy of the conversation, in the
-    agent's own program: what you say there does not reach the task, but what you change in the worktree of an
-    unfinished task does.
+    F12 detaches from a live session, which keeps running. For any other agent, you get a copy of the
+    conversation in the agent's own program. Your messages there do not reach the task, but your changes in
+    the worktree of an unfinished task do.
 
     \b
     Example:

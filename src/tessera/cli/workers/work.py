@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -96,6 +95,7 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="Git repository for agents.",
 )
+@options.swarm_config
 @click.option("--base", metavar="BRANCH", help="Base of agents' branches.  [default: current]")
 @click.option("--prompt", default="", metavar="TEXT", help="Text to put before each agent's task.")
 @click.option(
@@ -105,6 +105,7 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     help="Let agents do this without asking, such as 'execute make *', 'fetch' or 'all'. Repeatable.",
 )
 @click.option("--mode", metavar="NAME", help="The agent program's mode, such as acceptEdits.")
+@click.option("--model", metavar="NAME", help="The agent's model.")
 @click.option(
     "--task-usd",
     type=click.FloatRange(min=0, min_open=True),
@@ -178,41 +179,36 @@ def work(
     if agents["live"] and (agents["agent"] is None or parallel > 1):
         raise click.UsageError("--live needs --agent and runs one session; start one worker per session")
     params = click.get_current_context().params
-    reporter, queues = TerminalReporter(quiet), [queue, *also]
-    runner = Worker(
-        queues,
-        store,
-        name=worker,
-        parallel=parallel,
-        poll_seconds=poll_seconds,
-        grace_seconds=GRACE_SECONDS + 1,
-        listener=reporter,
-        effect_classes=effect_classes or None,
-        # a long poll would leave the session unattended
-        **options.given(wait_seconds=0 if agents["live"] else None),
-    )
+    reporter, queues = TerminalReporter(quiet), (queue, *also)
     env = store_environment(str(params["url"]), params["key_file"])
     breaker = None if keep_going or once else CircuitBreaker()
-    with ExitStack() as stack:
-        if agents["agent"] is None and not agents["worktree"]:
-            runner.handles(*kinds)(CommandHandler(command, env, text=text, breaker=breaker, warn=warn))
-        else:
-            from tessera.cli.workers.work_in_worktrees import Options, handler_for
-
-            handler, may_claim = stack.enter_context(
-                handler_for(
-                    Options(**agents),
-                    store,
-                    queues,
-                    worker,
-                    env,
-                    command=command,
-                    breaker=breaker,
-                    poll_seconds=poll_seconds,
-                )
-            )
-            runner.handles(*kinds)(handler if agents["agent"] is None else reporter.watch_agent(handler))
-            runner.ask_before_claims(may_claim)
+    if agents["agent"] is None and not agents["worktree"]:
+        runner = Worker(
+            queues,
+            store,
+            name=worker,
+            parallel=parallel,
+            poll_seconds=poll_seconds,
+            grace_seconds=GRACE_SECONDS + 1,
+            listener=reporter,
+            effect_classes=effect_classes or None,
+        )
+        runner.handles(*kinds)(CommandHandler(command, env, text=text, breaker=breaker, warn=warn))
         run_worker(runner, once=once, drain=drain)
+    else:
+        from tessera.cli.workers import worker_spec
+        from tessera.swarm.workers import agent_worker
+
+        spec = worker_spec.for_agents(
+            worker_spec.AgentFlags(**agents),
+            worker,
+            queues,
+            command,
+            parallel=parallel,
+            effect_classes=effect_classes,
+            poll_seconds=poll_seconds,
+        )
+        with agent_worker(spec, store, env, warn, reporter, kinds=kinds, breaker=breaker) as runner:
+            run_worker(runner, once=once, drain=drain)
     if reporter.result_lost:
         raise click.exceptions.Exit(1)

@@ -1,1 +1,1 @@
-"""Start, supervise and clean up after the processes of `tessera up`."""
+"""`tessera up` and `tessera down`: start, supervise and clean up after the processes of a swarm."""

@@ -1,62 +1,76 @@
-"""What ended processes and tasks leave in a repository: collected where nothing is lost by it, else
-listed.
-"""
+"""Clean up after processes and tasks that have ended. Anything that holds work is kept and reported."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
-from tessera.core.errors import NotFound, TesseraError
+from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import JOB_ENDED
 from tessera.core.temporary_directories import sweep
 from tessera.library import Tessera
-from tessera.swarm.git.repository import GitFailed, Repository
-from tessera.swarm.git.worktrees import Worktrees
-from tessera.swarm.runners.handler import FOLDERS
+from tessera.swarm.git import state_directory
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import CHECK_WORKTREE, name_of
+from tessera.swarm.runners.handler import SCRATCH_PREFIX
 from tessera.swarm.runners.live import listing
+from tessera.swarm.supervisor.advice import LINES_MAX
+from tessera.swarm.supervisor.task_status import Status, UserTask
 from tessera.swarm.workspace import strays
+from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.wake.processes import started
 
+_LIST_BRANCHES: Final = "git branch --list 'tessera/*' 'tessera-agents/*'"
 
-def collect(store: Tessera, repository: Repository) -> None:
-    """End processes whose owner has ended, remove stale locks, and put away the worktrees of ended tasks and
-    sessions. What was written in them stays on their branches.
+
+def end_orphans(repository: Repository) -> None:
+    """Terminate the processes and delete the temporary directories of workers that were killed."""
+    strays.end_of_dead_owners(repository.clone.state)
+    strays.end_of_dead_owners(repository.root / CONTROL_DIRECTORY)  # started by an earlier release
+    sweep(SCRATCH_PREFIX)
+
+
+def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> None:
+    """Remove orphans, stale locks, and the worktrees of tasks and sessions that have ended.
+
+    A worktree's files are committed to its branch first.
     """
-    strays.end_of_dead_owners(repository.folder())
-    sweep(FOLDERS)
+    end_orphans(repository)
     repository.remove_stale_locks()
-    worktrees = Worktrees(repository)
-    paths = worktrees.paths()
+    repository.worktrees.remove_incomplete()
+    worktrees = repository.worktrees.all()  # before the sessions, so that a new session is never missed
     live = {listing.WORKTREE + entry.name for entry in listing.entries(repository.root)}
-    for path in paths:
-        with suppress(NotFound, GitFailed):  # it is another store's, or damaged: it stays, and is listed
-            if task_id := worktrees.task_of(path):
-                is_over = store.task(task_id).state in ("done", "dead", "cancelled")
-            elif path.stem == "opened" and path.suffix[1:].isdigit():  # by the process of that number
-                is_over = started(int(path.suffix[1:])) is None
-            else:
-                is_over = path.name.startswith(listing.WORKTREE) and path.name not in live
-            if is_over:
-                worktrees.put_away(path, f"Unfinished: {path.name}")
+    for worktree in worktrees:
+        with suppress(NotFound, Forbidden, GitError):  # it is another store's, or damaged: `report` lists it
+            if _is_unused(store, repository, worktree, live):
+                workspaces.remove(worktree, f"Unfinished: {worktree.name}")
 
 
-def drop_merged(repository: Repository, into: str) -> None:
-    """Remove the branches whose commits have all landed. To be done while no agent works."""
-    for branch in repository.branches("", f"--merged={into}"):
-        repository.drop_branch(branch, landed_in=into)
+def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live: set[str]) -> bool:
+    if task_id := repository.worktrees.task_of(worktree):
+        return store.task(task_id).state in ("done", "dead", "cancelled")
+    kind, _, pid = worktree.name.partition(".")
+    if kind == "opened" and pid.isdigit():  # by `tessera open`
+        return started(int(pid)) is None
+    return worktree.name.startswith(listing.WORKTREE) and worktree.name not in live
 
 
-def give_back(store: Tessera, workers: Collection[str]) -> None:
-    """Release what workers held when they were killed, so that no failure is counted and nobody waits for
-    the leases to lapse.
+def release_leases(store: Tessera, has_exited: Callable[[str], bool]) -> None:
+    """Release the tasks of killed workers, so that they restart immediately and no failure is counted.
+
+    `has_exited` receives a worker's name.
     """
     for worker in store.workers():
-        for held in worker.tasks if worker.worker in workers else ():
-            with suppress(TesseraError):  # it has lapsed or was cancelled meanwhile
+        for held in worker.tasks if has_exited(worker.worker) else ():
+            with suppress(TesseraError):  # the lease has just expired or been cancelled
                 task = store.task(held.task_id)
                 if task.worker != worker.worker:
                     continue
@@ -66,23 +80,81 @@ def give_back(store: Tessera, workers: Collection[str]) -> None:
                 store.release(task.task_id, task.fencing_token)
 
 
-def report(repository: Repository, into: str) -> list[str]:
-    """A line for each branch that has not landed and each worktree, with its size and how to get at it."""
-    lines = []
-    left = {repository.commit_of(name): name for name in repository.branches("", f"--no-merged={into}")}
-    newest = repository.git("merge-base", "--independent", *left).split() if left else []
-    for branch in sorted(left[commit] for commit in newest):  # the others are part of these
+def delete_merged(repository: Repository, target: str) -> None:
+    """Delete the branches that the commit `target` contains. Call this only while no agent is running."""
+    for branch in repository.checkout.task_branches(f"--merged={target}"):
+        repository.branches.delete(branch, if_part_of=target)
+
+
+def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTask]) -> None:
+    """Delete the branches that another machine has landed as new commits, by squashing or rebasing them."""
+    landed = _by_branch_name(task for task in tasks if task.status is Status.LANDED)
+    for branch in repository.checkout.task_branches():
+        if (task := landed.get(_task_part(branch))) is not None:
+            output = store.results(task.task_ids[-1])[-1].output
+            if isinstance(output, dict) and str(output.get("commit")).isalnum():
+                repository.branches.delete(branch, if_part_of=str(output.get("commit")))
+
+
+def report(checkout: Checkout, target: str, tasks: Iterable[UserTask] = ()) -> Iterator[str]:
+    """Yield lines about the branches that the commit `target` lacks, and about the remaining worktrees."""
+    by_name = _by_branch_name(tasks)
+    unmerged = checkout.task_branches(f"--no-merged={target}")
+    failed_attempts = sorted(
+        branch
+        for branch in unmerged
+        if (task := by_name.get(_task_part(branch))) and task.status is Status.LANDED
+    )
+    for branch in failed_attempts:
+        del unmerged[branch]
+    if failed_attempts:
+        advice = f"To delete them: {shlex.join(['git', 'branch', '-D', *failed_attempts])}"
+        if len(failed_attempts) > LINES_MAX:
+            advice = f"To list all of the agents' branches: {_LIST_BRANCHES}"
+        yield f"branches of failed attempts at tasks that have landed: {len(failed_attempts):,}. {advice}"
+    yield from _unmerged_branches(checkout, target, unmerged)
+    yield from _worktrees(checkout)
+
+
+def _unmerged_branches(checkout: Checkout, target: str, branches: Mapping[str, str]) -> Iterator[str]:
+    by_commit = {commit: branch for branch, commit in branches.items()}
+    if 1 < len(by_commit) <= PAGE_MAX:  # omit branches that are part of another one
+        tips = checkout.git.text("merge-base", "--independent", *by_commit).split()
+        by_commit = {commit: by_commit[commit] for commit in tips}
+    for branch, commit in sorted((branch, commit) for commit, branch in by_commit.items())[:LINES_MAX]:
         size = "no common history"
-        with suppress(GitFailed):
-            size = repository.git("diff", "--shortstat", f"{into}...{branch}").strip() or "no change"
-        lines.append(f"not merged: the branch {branch} ({size}). To take it: git merge {branch}")
-    for path in Worktrees(repository).paths():
-        shown = path.relative_to(repository.root)
-        lines.append(
-            f"kept: the worktree {shown} ({_size(path) / 1e6:.1f} MB). To see its work: git -C {shown} status"
-        )
-    return lines
+        with suppress(GitError):
+            base = checkout.git.text("merge-base", target, commit)
+            size = checkout.git.text("diff-tree", "-r", "--shortstat", base, commit).strip() or "no change"
+        yield f"not merged: the branch {branch} ({size}). To merge it: git merge {shlex.quote(branch)}"
+    if len(by_commit) > LINES_MAX:
+        yield f"{len(by_commit) - LINES_MAX:,} more branches are not merged. To list them: {_LIST_BRANCHES}"
 
 
-def _size(folder: Path) -> int:
-    return sum(Path(parent, name).lstat().st_size for parent, _, names in os.walk(folder) for name in names)
+def _worktrees(checkout: Checkout) -> Iterator[str]:
+    parents = filter(None, (state_directory.find(checkout), checkout.root / CONTROL_DIRECTORY))
+    paths = sorted(path for parent in parents for path in parent.glob("worktrees/*"))
+    paths = [path for path in paths if path.name != CHECK_WORKTREE]
+    for path in paths[:LINES_MAX]:
+        command = shlex.join(["git", "-C", str(path), "status"])
+        yield f"kept: the worktree {path.name} ({_size(path) / 1e6:.1f} MB). To see its changes: {command}"
+    if len(paths) > LINES_MAX:
+        yield f"kept: {len(paths) - LINES_MAX:,} more worktrees in {paths[-1].parent}"
+
+
+def _by_branch_name(tasks: Iterable[UserTask]) -> dict[str, UserTask]:
+    return {name_of(task_id): task for task in tasks for task_id in task.task_ids}
+
+
+def _task_part(branch: str) -> str:
+    """Return TASK for a branch named `tessera/TASK/ATTEMPT`."""
+    return branch.split("/")[1]
+
+
+def _size(directory: Path) -> int:
+    total = 0
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            with suppress(OSError):
+                total += Path(parent, name).lstat().st_size
+    return total

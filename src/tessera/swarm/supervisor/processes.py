@@ -1,156 +1,179 @@
-"""The processes of a swarm: started, watched, started again when they end, and ended together."""
+"""Start, watch, restart and stop the processes of a swarm."""
 
 from __future__ import annotations
 
 import os
 import signal
-import subprocess
+import sys
+import tempfile
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
+from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest
 from tessera.core.file_lock import locked, try_lock
 from tessera.core.limits import SECOND_US
-from tessera.core.process_group import Watchdog
 from tessera.core.runtime import Runtime
-from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.spec import WorkerSpec
 from tessera.wake.processes import started
 
 LOCK: Final = "up.lock"
-FINISH: Final = signal.SIGUSR1  # claim nothing more, and end when the tasks at hand are done
-LOOK_SECONDS: Final = 0.5
-PAUSE_SECONDS_MAX: Final = 60.0  # between two starts of a process that keeps ending
-STEADY_SECONDS: Final = 60.0  # a process that has run so long begins with short pauses again
-STOP_SECONDS: Final = 30.0  # for a process to give its tasks back
+FINISH: Final = signal.SIGUSR1  # stop claiming, and exit when the running tasks are done
+BACKOFF_SECONDS_MAX: Final = 60.0  # between two starts of a process that keeps exiting
+STABLE_SECONDS: Final = 60.0  # the backoff is reset after a process has run this long
+STOP_SECONDS: Final = 30.0  # for a worker to release its tasks
+_WORKER: Final = (sys.executable, "-P", "-m", "tessera.swarm.supervisor.worker_process")
 
 
 class Part:
-    """One process of the swarm. It ends with this process, however that one ends."""
+    """One supervised process. It is restarted with exponential backoff, and never outlives this process."""
 
-    def __init__(self, name: str, words: Sequence[str], env: Mapping[str, str], runtime: Runtime) -> None:
-        """`words` are those of a command of `tessera`."""
+    def __init__(
+        self, name: str, argv: Sequence[str], env: Mapping[str, str], runtime: Runtime, stdin: bytes = b""
+    ) -> None:
         self.name = name
-        self._words = words
+        self._argv = argv
         self._env = env
         self._runtime = runtime
-        self._process: subprocess.Popen[bytes] | None = None
-        self._leash: Watchdog | None = None
+        self._stdin = stdin
+        self._process: ChildProcess | None = None
         self._started_us = 0
         self._start_at_us = 0
         self._is_finishing = False
-        self._pause_seconds = 1.0
+        self._backoff_seconds = 1.0
+
+    @classmethod
+    def worker(cls, spec: WorkerSpec, env: Mapping[str, str], runtime: Runtime) -> Part:
+        """Return the part that runs a worker. Its argument only labels the process in the output of `ps`."""
+        role = "land" if spec.agents is None else "work"
+        return cls(spec.name, (*_WORKER, role), env, runtime, msgspec.json.encode(spec))
 
     @property
     def is_running(self) -> bool:
-        """Whether it was started, and its end has not been noticed."""
+        """True from the start of the process until `has_exited` notices its exit."""
         return self._process is not None
 
     def start_if_due(self) -> None:
-        """Start the process, unless it runs, pauses or is to finish."""
+        """Start the process, unless it is running, backing off or finishing."""
         now_us = self._runtime.elapsed_us()
         if self._process is None and now_us >= self._start_at_us and not self._is_finishing:
-            self._start(now_us)
+            with _readable(self._stdin) as stdin:
+                self._process = ChildProcess(self._argv, env=self._env, stdin=stdin)
+            self._started_us = now_us
 
-    def has_ended(self, say: Callable[[str], object]) -> bool:
-        """Whether the process has ended since the last look. Then its pause begins."""
-        if self._process is None or (code := self._process.poll()) is None:
+    def has_exited(self, say: Callable[[str], object]) -> bool:
+        """Return True if the process has exited since the last call, and schedule its restart."""
+        if self._process is None or not self._process.has_exited():
             return False
-        self._forget()
+        code, self._process = self._process.reap(), None
         now_us = self._runtime.elapsed_us()
-        if now_us - self._started_us > STEADY_SECONDS * SECOND_US:
-            self._pause_seconds = 1.0
+        if now_us - self._started_us > STABLE_SECONDS * SECOND_US:
+            self._backoff_seconds = 1.0
         if not self._is_finishing:
-            say(
-                f"{self.name} has ended with exit code {code}; it starts again in {self._pause_seconds:.0f} s"
-            )
-        self._start_at_us = now_us + int(self._pause_seconds * SECOND_US)
-        self._pause_seconds = min(2 * self._pause_seconds, PAUSE_SECONDS_MAX)
+            say(f"{self.name} exited with code {code}; restarting it in {self._backoff_seconds:.0f} s")
+        self._start_at_us = now_us + int(self._backoff_seconds * SECOND_US)
+        self._backoff_seconds = min(2 * self._backoff_seconds, BACKOFF_SECONDS_MAX)
         return True
 
-    def let_finish(self) -> None:
-        """Let a worker end when its tasks are done, and start it no more."""
+    def finish(self) -> None:
+        """Let a worker exit when its running tasks are done, and do not restart it."""
         if self._process is not None:
-            self._process.send_signal(FINISH)
+            self._process.signal(FINISH, group=False)
         self._is_finishing = True
 
-    def tell_end(self) -> None:
-        """Ask the process to end. A worker gives its tasks back first."""
+    def terminate(self) -> None:
+        """Ask the process to exit. A worker releases its tasks first."""
         if self._process is not None:
-            self._process.terminate()
+            self._process.signal(signal.SIGTERM, group=False)
 
     def wait(self) -> None:
-        """Wait for its end, and kill what does not come to one."""
+        """Wait for the process to exit, and kill it if that takes too long."""
         if self._process is not None:
-            with suppress(subprocess.TimeoutExpired):
+            with self._process:
                 self._process.wait(STOP_SECONDS)
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._process.pid, signal.SIGKILL)
-            self._process.wait()
-            self._forget()
-
-    def _start(self, now_us: int) -> None:
-        self._leash = Watchdog()
-        self._process = subprocess.Popen(  # noqa: S603
-            [*TESSERA, *self._words],
-            env=self._env,
-            stdin=subprocess.DEVNULL,
-            start_new_session=True,
-        )
-        self._leash.hold(self._process.pid)
-        self._started_us = now_us
-
-    def _forget(self) -> None:
-        if self._leash is not None:
-            self._leash.stop_watching()
-        self._process = self._leash = None
+            self._process = None
 
 
-def end_all(parts: Sequence[Part]) -> None:
-    """End them side by side."""
+@contextmanager
+def _readable(content: bytes) -> Iterator[int]:
+    """Yield the descriptor of an unnamed file with this content. Writing to a pipe could block."""
+    with tempfile.TemporaryFile() as file:
+        file.write(content)
+        file.seek(0)
+        yield file.fileno()
+
+
+def stop_all(parts: Sequence[Part]) -> None:
+    """Stop processes concurrently."""
     for part in parts:
-        part.tell_end()
+        part.terminate()
     for part in parts:
         part.wait()
 
 
 class Signals:
-    """What this process was told while the block lasts. A second SIGTERM or Ctrl-C ends it, and all parts
-    with it.
+    """Records the signals that arrive during a `with` block.
+
+    A second SIGTERM or Ctrl-C kills this process, and with it all parts.
     """
 
     def __init__(self) -> None:
         self.stop = threading.Event()
         self.finish = False
+        self._interrupts = False
 
     def __enter__(self) -> Signals:
         numbers = [signal.SIGTERM, signal.SIGINT, FINISH]
         if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # under nohup it stays ignored
             numbers.append(signal.SIGHUP)
-        self._former = {number: signal.signal(number, self._heed) for number in numbers}
+        self._previous = {number: signal.signal(number, self._handle) for number in numbers}
         return self
 
     def __exit__(self, *_: object) -> None:
-        for number, handler in self._former.items():
+        for number, handler in self._previous.items():
             signal.signal(number, handler)
 
-    def _heed(self, number: int, _: object) -> None:
+    def any_arrived(self) -> bool:
+        """Return True if the user has asked the swarm to stop or to finish."""
+        return self.finish or self.stop.is_set()
+
+    @contextmanager
+    def interrupting(self) -> Iterator[None]:
+        """Raise `KeyboardInterrupt` in the block when a signal arrives. For calls that cannot poll."""
+        self._interrupts = True
+        try:
+            if self.any_arrived():
+                raise KeyboardInterrupt
+            yield
+        finally:
+            self._interrupts = False
+
+    def _handle(self, number: int, _: object) -> None:
         if number == FINISH:
             self.finish = True
         else:
             self.stop.set()
-            if number != signal.SIGHUP:  # a terminal that is closed may send two
+            if number != signal.SIGHUP:  # closing a terminal may send two
                 signal.signal(number, signal.SIG_DFL)
+        if self._interrupts:
+            self._interrupts = False
+            raise KeyboardInterrupt
 
 
 @contextmanager
 def only_one(path: Path) -> Iterator[None]:
-    """Be the only swarm of a repository. The file tells `down` which process that is. Refuses a second one
-    with `invalid_request`.
+    """Hold a checkout's swarm lock, and record this process's id in it for `tessera down`.
+
+    Raise `InvalidRequest` if another process holds the lock.
     """
-    running = InvalidRequest("the agents of this repository are up already: `tessera down` ends them")
+    running = InvalidRequest(
+        "the agents of this repository are already running: stop them with `tessera down`"
+    )
     with locked(path, busy=running) as fd:
         os.ftruncate(fd, 0)
         os.write(fd, str(os.getpid()).encode())
@@ -161,21 +184,21 @@ def only_one(path: Path) -> Iterator[None]:
 
 
 def was_killed(path: Path) -> bool:
-    """Whether the last swarm has ended without clearing up, and none has started since."""
+    """Return True if the last swarm exited without cleaning up, and none has started since."""
     with suppress(OSError, ValueError):
         return started(int(path.read_text())) is None
     return False
 
 
 def end(path: Path, number: signal.Signals) -> bool:
-    """Send a signal to the swarm that holds the file and wait for its end. Whether there was one."""
+    """Signal the swarm that holds a lock file, and wait for it to exit. Return False if there is none."""
     try:
         file = path.open("r")
     except FileNotFoundError:
         return False
     with file:
         if not try_lock(file.fileno()):
-            with suppress(ProcessLookupError, ValueError):  # it is ending
+            with suppress(ProcessLookupError, ValueError):  # it is already exiting
                 os.kill(int(file.read()), number)
             with locked(path):
                 return True

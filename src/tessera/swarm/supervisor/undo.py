@@ -1,35 +1,60 @@
-"""What `tessera down --undo` takes out of a repository: all that `init` and `up` have set there."""
+"""`tessera down --undo`: remove everything that `tessera init` and `tessera up` have added."""
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
-from tessera.swarm.config import FILE
+from tessera.swarm.config import FILE, Workspace
+from tessera.swarm.git import state_directory
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.swarm.git.remote import FETCHED_REFS
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.git.worktrees import Worktrees
-from tessera.swarm.supervisor import leftovers
-from tessera.swarm.workspace import strays
+from tessera.swarm.git.worktrees import CHECK_WORKTREE
+from tessera.swarm.supervisor import default_store, leftovers
+from tessera.swarm.supervisor.task_status import UserTask
+from tessera.swarm.workspace.workspaces import Workspaces
 
 
-def clear(repository: Repository, place: str, say: Callable[[str], object]) -> None:
-    """Remove settings, worktrees and merged branches. What agents have written and nobody has merged stays on
-    its branch. `say` is told of everything that stays.
+def clear(
+    checkout: Checkout,
+    workspace: Workspace,
+    location: str,
+    tasks: Iterable[UserTask],
+    say: Callable[[str], object],
+) -> None:
+    """Remove the settings, the worktrees, the private clone and merged branches.
+
+    Unmerged work stays on its branch, and the store at `location` stays too. `say` receives a line for each
+    branch or worktree that is kept.
     """
-    strays.end_of_dead_owners(repository.folder())
-    worktrees = Worktrees(repository)
-    for path in worktrees.paths():
-        worktrees.put_away(path, f"Unfinished: {path.name}")
-    leftovers.drop_merged(repository, "HEAD")
-    for line in leftovers.report(repository, "HEAD"):
+    control, head = checkout.root / CONTROL_DIRECTORY, checkout.commit_of("HEAD")
+    has_worktrees = False
+    if state_directory.find(checkout) or any((control / name).exists() for name in ("worktrees", "landing")):
+        repository = Repository(checkout.root)  # adopts the worktrees of earlier releases
+        _remove_worktrees(repository, Workspaces(repository, workspace, say))
+        repository.clone.import_commit(head)
+        leftovers.delete_merged(repository, head)
+        has_worktrees = bool(repository.worktrees.all())
+    if not has_worktrees:
+        state_directory.remove(checkout)
+    state_directory.remove_tree(control)
+    for line in leftovers.report(checkout, head, tasks):
         say(line)
-    if not worktrees.paths():
-        shutil.rmtree(repository.folder())
-        repository.git("worktree", "prune")
-    repository.ignore_no_more(place)
-    settings = repository.root / FILE
-    if repository.succeeds("ls-files", "--error-unmatch", FILE):
+    for ref in checkout.git.refs(FETCHED_REFS):
+        checkout.git.run("update-ref", "-d", ref)
+    for path in (location, str(checkout.root / default_store.NAME)):
+        checkout.unignore_store(path)
+    settings = checkout.root / FILE
+    if checkout.git.succeeds("ls-files", "--error-unmatch", FILE):
         say(f"kept: {FILE}, which you have committed. To remove it: git rm {FILE}")
     elif settings.exists():
         say(f"removed {FILE}, which was:\n{settings.read_text(errors='replace')}")
         settings.unlink()
+
+
+def _remove_worktrees(repository: Repository, workspaces: Workspaces) -> None:
+    leftovers.end_orphans(repository)
+    for worktree in repository.worktrees.all():
+        workspaces.remove(worktree, f"Unfinished: {worktree.name}")
+    if check_worktree := repository.worktrees.find(CHECK_WORKTREE):
+        workspaces.release(check_worktree)

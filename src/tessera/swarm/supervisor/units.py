@@ -1,6 +1,4 @@
-"""Units by which systemd and launchd run `tessera up`: after a crash, and from the start of the
-machine on.
-"""
+"""Service definitions with which systemd and launchd run `tessera up` at boot and after a crash."""
 
 from __future__ import annotations
 
@@ -10,12 +8,22 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.swarm.git.repository import Repository
 from tessera.swarm.runners.programs import TESSERA
 
-STOP_SECONDS: Final = 60  # for agents to give their tasks back
-_NOT_IN_A_NAME: Final = re.compile(r"[^A-Za-z0-9_.-]+")
-_PASSED_ON: Final = ("PATH", "LANG", "CLAUDE_CONFIG_DIR", "CODEX_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME")
+STOP_SECONDS: Final = 60  # for agents to release their tasks
+_UNSAFE: Final = re.compile(r"[^A-Za-z0-9_.-]+")
+# None of these holds a secret.
+_INHERITED: Final = (
+    "TESSERA_STORE",
+    "TESSERA_KEY_FILE",
+    "PATH",
+    "LANG",
+    "CLAUDE_CONFIG_DIR",
+    "CODEX_HOME",
+    "XDG_CONFIG_HOME",
+    "XDG_DATA_HOME",
+    "XDG_STATE_HOME",
+)
 _UNIT: Final = """\
 # {count} agents: {programs}
 # mkdir -p ~/.config/systemd/user && tessera up --unit > ~/.config/systemd/user/{name}.service
@@ -26,10 +34,12 @@ Description=Agents on {root}
 [Service]
 WorkingDirectory={root}
 {environment}
+# Optional. Put secrets such as TESSERA_KEY, TESSERA_D1_SECRET and PGPASSWORD there, one NAME=value per line.
+EnvironmentFile=-%h/.config/tessera/{name}.env
 ExecStart={command}
 Restart=on-failure
 RestartSec=5
-# `tessera up` ends its agents itself.
+# `tessera up` stops its agents itself.
 KillMode=mixed
 TimeoutStopSec={stop_seconds}
 
@@ -38,28 +48,29 @@ WantedBy=default.target
 """
 
 
-def systemd(repository: Repository, place: str, programs: Sequence[str], env: Mapping[str, str]) -> str:
-    """The unit's text. The agents find the same programs and the same store as this process."""
-    settings, words = _environment(place, env), (*TESSERA, "up")
+def systemd(root: Path, programs: Sequence[str], env: Mapping[str, str]) -> str:
+    """Return a systemd user unit. Its agents find the same programs and store as a process with `env`."""
     return _UNIT.format(
         count=len(programs),
         programs=", ".join(dict.fromkeys(programs)),
-        name=_name(repository),
-        root=str(repository.root).replace("%", "%%"),
-        environment="\n".join(f"Environment={_quoted(f'{key}={value}')}" for key, value in settings.items()),
-        command=" ".join(_quoted(word).replace("$", "$$") for word in words),
+        name=_name(root),
+        root=str(root).replace("%", "%%"),
+        environment="\n".join(
+            f"Environment={_quoted(f'{name}={value}')}" for name, value in _environment(env).items()
+        ),
+        command=" ".join(_quoted(arg).replace("$", "$$") for arg in (*TESSERA, "up")),
         stop_seconds=STOP_SECONDS,
     )
 
 
-def launchd(repository: Repository, place: str, env: Mapping[str, str]) -> str:
-    """The same as a property list, for `~/Library/LaunchAgents`."""
-    log = str(Path.home() / "Library" / "Logs" / f"{_name(repository)}.log")
+def launchd(root: Path, env: Mapping[str, str]) -> str:
+    """Return a launchd property list for `~/Library/LaunchAgents`."""
+    log = str(Path.home() / "Library" / "Logs" / f"{_name(root)}.log")
     job = {
-        "Label": f"dev.tessera.{_name(repository)}",
+        "Label": f"dev.tessera.{_name(root)}",
         "ProgramArguments": [*TESSERA, "up"],
-        "WorkingDirectory": str(repository.root),
-        "EnvironmentVariables": _environment(place, env),
+        "WorkingDirectory": str(root),
+        "EnvironmentVariables": _environment(env),
         "RunAtLoad": True,
         "KeepAlive": {"SuccessfulExit": False},
         "ExitTimeOut": STOP_SECONDS,
@@ -69,15 +80,15 @@ def launchd(repository: Repository, place: str, env: Mapping[str, str]) -> str:
     return plistlib.dumps(job, sort_keys=False).decode()
 
 
-def _name(repository: Repository) -> str:
-    return f"agents-{_NOT_IN_A_NAME.sub('-', repository.root.name)}"
+def _name(root: Path) -> str:
+    return f"agents-{_UNSAFE.sub('-', root.name)}"
 
 
-def _environment(place: str, env: Mapping[str, str]) -> dict[str, str]:
-    return {"TESSERA_STORE": place} | {name: env[name] for name in _PASSED_ON if name in env}
+def _environment(env: Mapping[str, str]) -> dict[str, str]:
+    return {name: env[name] for name in _INHERITED if name in env}
 
 
-def _quoted(word: str) -> str:
-    """A word as systemd reads it: % stands for itself."""
-    escaped = word.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
+def _quoted(text: str) -> str:
+    """Quote a value for a systemd unit, in which % would otherwise start a specifier."""
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{escaped}"'

@@ -1,36 +1,42 @@
-"""What `tessera up` makes ready, keeps running, and clears away."""
+"""One run of `tessera up`: prepare the queues, supervise the processes, clean up and summarize."""
 
 from __future__ import annotations
 
-import re
-import subprocess
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from typing import Any, Final
+from collections.abc import Callable, Collection, Mapping
+from typing import Final
 
-from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.limits import PAGE_MAX, SECOND_US
-from tessera.core.names import EFFECT_CLASSES
+import msgspec
+
+from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDenied, Unavailable
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.store_urls import is_service
 from tessera.library import Tessera
 from tessera.swarm.config import FILE, Swarm
-from tessera.swarm.git.repository import BRANCHES, FOLDER, GitFailed, Repository
-from tessera.swarm.landing import handler as landing
-from tessera.swarm.runners.live import session
-from tessera.swarm.runners.programs import program
-from tessera.swarm.supervisor import leftovers, pages_key, parts
-from tessera.swarm.supervisor import processes as supervisor
-from tessera.swarm.supervisor.processes import Part, Signals
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import destinations
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.supervisor import leftovers, other_clones, parts, summary, task_status, web_ui_key
+from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor.drain import Drain
+from tessera.swarm.supervisor.preflight import Preflight
+from tessera.swarm.supervisor.processes import Part, Signals, stop_all
+from tessera.swarm.supervisor.task_status import Status
+from tessera.swarm.workspace.workspaces import Workspaces
 
-LEASE_SECONDS: Final = 3_600  # the longest there is: an agent stops and goes on at each lease's end
-HEARTBEAT_SECONDS: Final = 10  # a worker learns by a heartbeat that its task was cancelled
+LEASE_SECONDS: Final = 3_600  # the maximum, because an agent is stopped and resumed when its lease ends
+HEARTBEAT_SECONDS: Final = 10  # a worker learns from a heartbeat that its task was cancelled
 MISS_LIMIT: Final = 10
-UPKEEP_SECONDS: Final = 300  # between two looks at the key, and for leftovers
-_PLAIN_WORD: Final = re.compile(r"\w[\w.-]*")  # no path, assignment or other syntax of the shell
+POLL_SECONDS: Final = 0.5
+MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
+OTHER_CLONES_SECONDS: Final = 15  # between searches for other clones on the same queues
 
 
 class RunningSwarm:
-    """The processes of one repository."""
+    """The processes of one checkout."""
 
     def __init__(
         self,
@@ -38,164 +44,161 @@ class RunningSwarm:
         repository: Repository,
         store: Tessera,
         env: Mapping[str, str],
+        advice: Advice,
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
-        """Makes the queues that are missing. `env` names the store."""
-        self._swarm = swarm
+        """Create missing queues. `env` is the environment of all processes, and names the store.
+
+        Raise `InvalidRequest` if another clone is using the queues and there is no remote to share.
+        """
+        landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
+        self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing)
         self._repository = repository
+        self._workspaces = Workspaces(repository, swarm.workspace, say)
         self._store = store
+        self._advice = advice
         self._say = say
         self._runtime = runtime
-        self._into = swarm.landing.into or repository.current_branch()
-        self._first_commit = repository.commit_of(self._into)
-        remote = swarm.landing.push
-        if remote and not {":", "/"} & {*remote} and remote not in repository.git("remote").split():
-            raise InvalidRequest(f"{FILE}: push: this repository has no remote {remote!r}")
-        if swarm.port and not parts.is_free(swarm.port):
-            say(f"the port {swarm.port} is in use, so the pages cannot start: name another `port` in {FILE}")
-
-        def processes(commands: parts.Commands) -> list[Part]:
-            return [Part(name, words, env, runtime) for name, words in commands.items()]
-
-        self._agents = processes(parts.agents(swarm, repository.root, self._into))
-        self._parts = [
-            *processes(parts.services(swarm, repository.root, env, runtime)),
-            *self._agents,
-            *processes(parts.landers(swarm, repository.root, self._into)),
-        ]
-        self._ended = {part.name for part in self._parts}  # and not cleared up after; at first by a kill
-        self._upkeep_at_us = 0
+        self._define_queues()
+        root = repository.root
+        if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
+            raise InvalidRequest(other_clones.explanation(others))
+        self._drain = Drain(store, swarm.queues, runtime)
+        self._serves_web_ui = not is_service(env["TESSERA_STORE"])
+        self._agents = [Part.worker(spec, env, runtime) for spec in parts.agent_specs(swarm, root)]
+        lander = Part.worker(parts.lander_spec(swarm, root), env, runtime)
+        self._parts = [*self._services(env), *self._agents, lander]
+        self._exited: set[str] = set()  # the names of parts that have not been cleaned up after
+        self._other_clones: set[str] = set()
+        self._maintain_at_us = self._find_clones_at_us = 0
         self._is_finishing = False
-        self._landings = [landing.queue_for(queue) for queue in swarm.queues]
-        there = {queue.name for queue in store.queues()}
-        for queue in (*swarm.queues, *self._landings):
-            if queue not in there:
-                store.define_queue(
+
+    def run(self, signals: Signals, listed: Collection[str], *, drain: bool) -> bool:
+        """Run the preflight, and then keep all processes running until a signal arrives.
+
+        With `drain`, also stop when there is nothing left to do. Return False if a task is blocked, or if a
+        task failed in this run or is `listed` and has failed. Raise `InvalidRequest` if the preflight fails.
+        """
+        self._clean_up_after_all()  # an earlier swarm may have been killed
+        if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
+            self._say("stopped before any agent started")
+            return True
+        self._say(f"To see the agents and their questions: {self._advice.command('top')}")
+        try:
+            while not signals.stop.is_set():
+                try:
+                    if self._supervise(finish=signals.finish, drain=drain):
+                        break
+                except (Unavailable, RateLimited, GitError) as error:
+                    self._say(f"retrying: {error}")
+                signals.stop.wait(POLL_SECONDS)
+        finally:
+            stop_all(self._parts)
+        self._clean_up_after_all()
+        self._warn_of_other_clones()
+        self._sync_checkout()
+        return self._summarize(listed)
+
+    def _define_queues(self) -> None:
+        existing = {queue.name for queue in self._store.queues()}
+        for queue in (*self._swarm.queues, *map(landing_tasks.queue_for, self._swarm.queues)):
+            if queue in existing:
+                continue
+            try:
+                self._store.define_queue(
                     queue,
                     lease_seconds=LEASE_SECONDS,
                     heartbeat_seconds=HEARTBEAT_SECONDS,
                     miss_limit=MISS_LIMIT,
                 )
+            except (Forbidden, ScopeDenied):
+                raise InvalidRequest(
+                    f"the queue {queue} does not exist or the API key does not cover it, and the key may not"
+                    " create queues. Run `tessera up` once with an admin key, or use a key for this queue"
+                ) from None
 
-    def run(self, signals: Signals, *, drain: bool) -> bool:
-        """Keep all processes running until a signal; with `drain` until all tasks are done and have
-        landed. Whether no task has died meanwhile.
-        """
-        self._say(f"branches land in {self._into}, after: {self._swarm.landing.check or 'no check'}")
-        dead = self._dead()
-        try:
-            while not signals.stop.is_set():
-                try:
-                    if self._look(finish=signals.finish, drain=drain):
-                        break
-                except (Unavailable, GitFailed) as trouble:
-                    self._say(f"trying again: {trouble}")
-                signals.stop.wait(supervisor.LOOK_SECONDS)
-        finally:
-            supervisor.end_all(self._parts)
-        self._ended = {part.name for part in self._parts}
-        self._clear_up()
-        leftovers.drop_merged(self._repository, self._into)
-        for line in (*leftovers.report(self._repository, self._into), *self._summary()):
-            self._say(line)
-        return self._dead() <= dead
+    def _services(self, env: Mapping[str, str]) -> list[Part]:
+        swarm, services = self._swarm, {}
+        if self._serves_web_ui:
+            services["the web UI"] = parts.web_ui(swarm, env)
+            if swarm.port and not parts.is_free(swarm.port):
+                self._say(
+                    f"the web UI cannot start, because port {swarm.port} is in use: change `port` in {FILE}"
+                )
+        if parts.needs_wake_service(swarm, self._repository.root, env, self._runtime):
+            services["the wake service"] = ["wake", "serve"]
+        return [Part(name, (*TESSERA, *args), env, self._runtime) for name, args in services.items()]
 
-    def _dead(self) -> int:
-        counts = self._store.counts().queues
-        return sum(counts[name].dead for name in (*self._swarm.queues, *self._landings))
-
-    def _look(self, *, finish: bool, drain: bool) -> bool:
-        """Clear up after what has ended, and start what is due. Whether it is over."""
+    def _supervise(self, *, finish: bool, drain: bool) -> bool:
+        """Clean up after processes that have exited, and start those that are due. Return True to stop."""
         if finish and not self._is_finishing:
             self._is_finishing = True
             for part in self._agents:
-                part.let_finish()
-            self._say("no further task begins: those at hand are finished, and land")
-        self._ended |= {part.name for part in self._parts if part.has_ended(self._say)}
-        if self._ended or self._runtime.elapsed_us() >= self._upkeep_at_us:
-            self._clear_up()
-            if pages_key.renew(self._store, self._repository, self._runtime.now_us()):
-                self._say(f"a key for the pages is in {FOLDER}/{pages_key.FILE}")
-            self._upkeep_at_us = self._runtime.elapsed_us() + UPKEEP_SECONDS * SECOND_US
-        if (drain and self._is_drained()) or (finish and self._has_finished()):
+                part.finish()
+            self._say("no new tasks will start; the running tasks will finish and land")
+        self._exited |= {part.name for part in self._parts if part.has_exited(self._say)}
+        now_us = self._runtime.elapsed_us()
+        if self._exited or now_us >= self._maintain_at_us:
+            self._maintain()
+            self._maintain_at_us = now_us + MAINTENANCE_SECONDS * SECOND_US
+        if now_us >= self._find_clones_at_us:
+            self._find_clones_at_us = now_us + OTHER_CLONES_SECONDS * SECOND_US
+            self._warn_of_other_clones()
+        if drain and (self._drain.is_empty() or self._drain.is_stuck()):
+            return True
+        if finish and not any(part.is_running for part in self._agents) and not self._drain.is_landing():
             return True
         for part in self._parts:
             part.start_if_due()
         return False
 
-    def _clear_up(self) -> None:
-        leftovers.collect(self._store, self._repository)
-        leftovers.give_back(self._store, self._ended)
-        self._ended.clear()
+    def _maintain(self) -> None:
+        leftovers.collect(self._store, self._repository, self._workspaces)
+        leftovers.release_leases(self._store, self._exited.__contains__)
+        self._exited.clear()
+        checkout, now_us = self._repository.checkout, self._runtime.now_us()
+        if self._serves_web_ui and web_ui_key.renew(self._store, checkout, now_us):
+            self._say(f"the key for the web UI is in {CONTROL_DIRECTORY}/{web_ui_key.FILE}")
 
-    def _is_drained(self) -> bool:
-        """Whether no task is left to be done, answered or landed."""
-        counts = self._store.counts().queues
-        named = (counts[name] for name in (*self._swarm.queues, *self._landings))
-        return not any(one.ready or one.leased or one.waiting for one in named)
+    def _clean_up_after_all(self) -> None:
+        leftovers.collect(self._store, self._repository, self._workspaces)
+        leftovers.release_leases(self._store, lambda worker: parts.is_own(worker, self._repository.root))
 
-    def _has_finished(self) -> bool:
-        """Whether the agents have ended, and their branches have landed or wait for a person."""
-        if any(part.is_running for part in self._agents):
-            return False
-        return not any(map(self._is_landing, self._landings))
+    def _warn_of_other_clones(self) -> None:
+        if self._repository.remote is None:
+            queues, root = self._swarm.queues, self._repository.root
+            active = other_clones.active_since(self._store, queues, root, self._drain.started_at)
+            if new := active - self._other_clones:
+                self._other_clones |= new
+                self._say(f"warning: {other_clones.explanation(new)}")
 
-    def _is_landing(self, queue: str) -> bool:
-        left = self._store.backlog(queue)
-        if left.leased:
-            return True
-        asked = self._store.questions(queue=queue, open=True, limit=PAGE_MAX).questions
-        held_up = sum(self._store.task(one.task_id).state == "ready" for one in asked)
-        return left.ready > held_up
+    def _sync_checkout(self) -> None:
+        """Fast-forward the checkout to what other machines have landed."""
+        try:
+            destinations.for_repository(self._repository, self._say).sync_checkout()
+        except GitError as error:
+            self._say(f"warning: could not update {self._repository.target} from the remote: {error}")
 
-    def _summary(self) -> list[str]:
-        since = f"{self._first_commit}..{self._into}"
-        landed = self._repository.git(
-            "rev-list", "--count", "--first-parent", f"--grep=^Merge {BRANCHES}", since
+    def _summarize(self, listed: Collection[str]) -> bool:
+        """Delete obsolete branches and print the summary. Return True if the run was a success."""
+        repository, store = self._repository, self._store
+        by_queue = {queue: task_status.of_queue(store, queue) for queue in self._swarm.queues}
+        tasks = [task for tasks in by_queue.values() for task in tasks]
+        target = repository.local_target()
+        leftovers.delete_merged(repository, target)
+        leftovers.delete_landed(store, repository, tasks)
+        repository.branches.collect_garbage()
+        for line in (
+            *leftovers.report(repository.checkout, target, tasks),
+            *summary.lines(store, by_queue, self._advice),
+        ):
+            self._say(line)
+        return not any(
+            task.status is Status.BLOCKED
+            or (
+                task.status is Status.FAILED
+                and (task.task_ids[0] in listed or task.last.updated_at >= self._drain.started_at)
+            )
+            for task in tasks
         )
-        counts, lines = self._store.counts().queues, [f"branches that have landed in {self._into}: {landed}"]
-        remote = self._swarm.landing.push
-        with suppress(GitFailed):  # git knows nothing of the remote's branch
-            if remote and self._repository.git(
-                "rev-list", "-1", f"{remote}/{self._into}..{self._into}", "--"
-            ):
-                lines.append(f"{remote} does not have all of {self._into}: git push {remote} {self._into}")
-        for queue, landings in zip(self._swarm.queues, self._landings, strict=True):
-            has, dead = counts[queue], counts[queue].dead + counts[landings].dead
-            costs = self._store.costs(queue)
-            lines.append(
-                f"{queue}: {has.done} done, {has.ready + has.leased + has.waiting} to do, {dead} dead;"
-                f" {costs.total_usd:.2f} USD, {costs.tokens:,} tokens"
-                + (". Why they died: tessera tasks failures" if dead else "")
-            )
-        return lines
-
-
-def refuse_missing_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
-    """Refuse with `invalid_request` what would be started again and again. Installs missing adapters."""
-    for one in swarm.agents:
-        if one.live:
-            session.check(one.runs)
-        elif one.program is not None:
-            program(one.program, say)
-        elif _PLAIN_WORD.fullmatch(first := one.runs.split()[0]) and not _shell_knows(first):
-            raise InvalidRequest(f"{FILE}: command: {first} is not installed, or not in the PATH")
-
-
-def _shell_knows(word: str) -> bool:
-    """Whether it is a program, or one of the shell's own words."""
-    looked = subprocess.run(["/bin/sh", "-c", 'command -v "$0"', word], capture_output=True, check=False)  # noqa: S603
-    return looked.returncode == 0
-
-
-def refuse_tasks_for_nobody(tasks: Sequence[Mapping[str, Any]], swarm: Swarm) -> None:
-    """Refuse with `invalid_request` a task whose effect class no agent of its queue takes."""
-    for task in tasks:
-        agents = [one for one in swarm.agents if task["queue"] in one.all_queues]
-        effect = task.get("effect_class", "read")
-        if not any(effect in (one.effect_classes or EFFECT_CLASSES) for one in agents):
-            raise InvalidRequest(
-                f"no agent in {FILE} takes tasks of the effect class {effect!r}: {task['brief']['do']!r}."
-                " End the line with another one, such as effect=write-repo, or change effect_classes"
-            )

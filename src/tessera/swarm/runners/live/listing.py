@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from tessera.swarm.git.repository import FOLDER
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.workspace import strays
 
 WORKTREE: Final = "live."  # how the name of a session's worktree begins
@@ -28,7 +28,7 @@ class Entry(Struct, frozen=True):
 def entries(root: Path) -> list[Entry]:
     """The sessions that are running, by name."""
     found = []
-    for file in sorted((root / FOLDER / "live").glob("*.json")):
+    for file in sorted((root / CONTROL_DIRECTORY / "live").glob("*.json")):
         with suppress(OSError, msgspec.DecodeError):
             found.append(msgspec.json.decode(file.read_bytes(), type=Entry))
     return [entry for entry in found if strays.is_alive(entry.owner)]
@@ -36,7 +36,7 @@ def entries(root: Path) -> list[Entry]:
 
 def write(root: Path, entry: Entry) -> None:
     """Enter a session, or change its entry."""
-    new = root / FOLDER / "live" / f"{entry.name}.new"
+    new = root / CONTROL_DIRECTORY / "live" / f"{entry.name}.new"
     new.parent.mkdir(exist_ok=True)
     new.write_bytes(msgspec.json.encode(entry))
     new.replace(new.with_suffix(".json"))

@@ -1,6 +1,4 @@
-"""The key by which a person signs in to a swarm's pages. It is in a file, and is renewed before it
-expires.
-"""
+"""The API key with which the user signs in to a swarm's web UI. It is renewed before it expires."""
 
 from __future__ import annotations
 
@@ -12,36 +10,34 @@ from tessera.core.errors import Unauthorized
 from tessera.core.limits import DAY_SECONDS, LABEL_CHARS_MAX, SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
-from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.checkout import Checkout
 
 FILE: Final = "key"
-RENEW_DAYS: Final = 7  # before its end. The former key counts until then, for whoever has signed in with it.
+RENEW_DAYS: Final = 7  # before expiry. The old key stays valid until then, so nobody is signed out early.
 
 
-def renew(store: Tessera, repository: Repository, now_us: int) -> bool:
-    """Put a new key into the file, unless the one there counts for long enough. Whether there is a
-    new one.
-    """
-    path = repository.folder(FILE)
+def renew(store: Tessera, checkout: Checkout, now_us: int) -> bool:
+    """Write a new key to the file, unless its key is valid for long enough. Return True if it was renewed."""
+    path = checkout.control_path(FILE)
     expiry = path.with_suffix(".expires")
     with suppress(OSError, ValueError, Unauthorized):
         store.as_key(path.read_text()).queues()
         if int(expiry.read_text()) > now_us + RENEW_DAYS * DAY_SECONDS * SECOND_US:
             return False
-    issued = store.issue_key(name=_label(repository), scopes=["admin"])
+    issued = store.issue_key(name=_label(checkout), scopes=["admin"])
     with atomic_write(path) as file:
         file.write(issued.key.encode())
     expiry.write_text(str(instant_us(issued.grant.expires_at)))
     return True
 
 
-def revoke_all(store: Tessera, repository: Repository) -> None:
-    """Let the repository's keys count no more."""
+def revoke_all(store: Tessera, checkout: Checkout) -> None:
+    """Revoke all keys that were issued for this checkout."""
     issued = store.keys()
     for key in issued:
-        if key.name == _label(repository) and key.revoked_at is None:
+        if key.name == _label(checkout) and key.revoked_at is None:
             store.revoke_key(key.key_id)
 
 
-def _label(repository: Repository) -> str:
-    return f"tessera up in {repository.root}"[-LABEL_CHARS_MAX:]
+def _label(checkout: Checkout) -> str:
+    return f"tessera up in {checkout.root}"[-LABEL_CHARS_MAX:]

@@ -1,0 +1,120 @@
+"""Convert the flags of `tessera work` and `tessera land` to a `WorkerSpec`."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from tessera.core.errors import InvalidRequest
+from tessera.swarm import config
+from tessera.swarm.config import Agents, Budget, Landing, Workspace
+from tessera.swarm.spec import WorkerSpec
+
+
+@dataclass(frozen=True)
+class AgentFlags:
+    """The flags of `tessera work` that apply only to agents on a repository."""
+
+    agent: str | None
+    live: bool
+    worktree: bool
+    resume: Sequence[str]
+    repository: Path
+    config: str | None
+    base: str | None
+    prompt: str
+    allow: Sequence[str]
+    mode: str | None
+    model: str | None
+    land: bool
+    task_usd: float | None
+    task_tokens: int | None
+    day_usd: float | None
+    day_tokens: int | None
+    budget: Sequence[str]
+    account: str | None
+
+
+def for_agents(
+    flags: AgentFlags,
+    name: str,
+    queues: tuple[str, ...],
+    command: tuple[str, ...],
+    *,
+    parallel: int,
+    effect_classes: tuple[Any, ...],
+    poll_seconds: float,
+) -> WorkerSpec:
+    """Return the spec for `tessera work`. Raise `InvalidRequest` if a flag is invalid."""
+    try:
+        agents = Agents(
+            program=flags.agent,
+            command=shlex.join(command) or None,
+            live=flags.live,
+            count=parallel,
+            queues=queues,
+            effect_classes=effect_classes,
+            prompt=flags.prompt,
+            allow=tuple(flags.allow),
+            mode=flags.mode,
+            task_usd=flags.task_usd,
+            task_tokens=flags.task_tokens,
+            account=flags.account or (Path(command[0]).name if command else None),
+            model=flags.model,
+        )
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
+    try:
+        resumes = tuple(msgspec.json.decode(text, type=Agents) for text in flags.resume)
+    except msgspec.DecodeError as error:
+        raise InvalidRequest(f'--resume takes JSON like {{"program": "codex"}}: {error}') from None
+    workspace, landing = sections(flags.config, into=flags.base)
+    return WorkerSpec(
+        name,
+        str(flags.repository.absolute()),
+        queues,
+        agents,
+        argv=command,
+        resumes=resumes,
+        lands=flags.land,
+        budgets=_budgets(flags, queues),
+        workspace=workspace,
+        landing=landing,
+        poll_seconds=poll_seconds,
+    )
+
+
+def sections(file: str | None, **landing_flags: str | bool | None) -> tuple[Workspace, Landing]:
+    """Return `[workspace]` and `[landing]` from a `swarm.toml`, or their defaults if there is no file.
+
+    Flags that are set override the `[landing]` settings of the same name.
+    """
+    swarm = None if file is None else config.read(Path(file))
+    workspace, landing = (swarm.workspace, swarm.landing) if swarm else (Workspace(), Landing())
+    overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}
+    return workspace, Landing(**msgspec.structs.asdict(landing) | overrides)
+
+
+def _budgets(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:
+    limits: dict[str, dict[str, object]] = {
+        queue: {"day_usd": flags.day_usd, "day_tokens": flags.day_tokens} for queue in queues
+    }
+    for setting in flags.budget:
+        key, _, number = setting.partition("=")
+        named_queue, _, name = key.rpartition(".")
+        if named_queue and named_queue not in queues:
+            raise InvalidRequest(f"--budget {setting}: this worker has no queue {named_queue}")
+        for queue in [named_queue] if named_queue else queues:
+            limits[queue][name] = number
+    try:
+        return msgspec.convert(limits, dict[str, Budget], strict=False)
+    except msgspec.ValidationError:
+        names = ", ".join(Budget.__struct_fields__)
+        raise InvalidRequest(
+            f"--budget takes one of {names} with a number above 0, such as usd=200"
+        ) from None

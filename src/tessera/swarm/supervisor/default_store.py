@@ -1,0 +1,44 @@
+"""Keep a swarm's default store in the git directory, where `git clean -fdx` cannot delete it.
+
+`tessera.db` in the checkout is a symbolic link to it, so every command and every earlier release finds the
+store in its usual place. All of a store's auxiliary files are created next to the real file.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.swarm.git.checkout import Checkout
+
+NAME: Final = "tessera.db"
+
+
+def link_if_default(checkout: Checkout, location: str, say: Callable[[str], object]) -> str:
+    """Create or restore the link if `location` is the checkout's default store.
+
+    Return the location that other processes should use, which does not depend on the link. An existing store
+    in the checkout stays where it is.
+    """
+    link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
+    if "://" in location or Path(location).parent.resolve() / Path(location).name not in (link, file):
+        return location
+    if not os.path.lexists(link):
+        if file.exists():
+            say(
+                f"restored the link {NAME}: the store with your earlier tasks is in {file.parent}."
+                f" To start afresh, stop the agents and run: rm {shlex.quote(str(file))}*"
+            )
+        with suppress(OSError):  # the file system has no symbolic links, so the store becomes a plain file
+            link.symlink_to(file.relative_to(checkout.root) if file.is_relative_to(checkout.root) else file)
+    checkout.ignore_store(str(link))
+    if link.resolve() == file:
+        file.parent.mkdir(exist_ok=True)
+        return str(file)
+    if file.exists():
+        say(f"warning: using {link}, but there is also an earlier store: {file}")
+    return location

@@ -1,0 +1,111 @@
+"""Decide when `tessera up --drain` and `tessera down --finish` have nothing left to wait for.
+
+Everything is read from the store, so machines that share the queues come to the same conclusion.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.swarm import blockers
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.supervisor.task_status import find_all
+
+BLOCKED_SECONDS: Final = 20  # in which the user can fix a problem before `--drain` gives up
+BLOCKED_POLL_SECONDS: Final = 2
+
+
+class Drain:
+    """Watches the queues of a swarm, with their landing queues."""
+
+    def __init__(self, store: Tessera, queues: Sequence[str], runtime: Runtime) -> None:
+        self._store = store
+        self._runtime = runtime
+        self._landings = [landing_tasks.queue_for(queue) for queue in queues]
+        self._queues = [*queues, *self._landings]
+        self.started_at = store.counts().as_of  # by the store's clock
+        self._poll_at_us = 0
+        self._blocked_since_us: int | None = None
+        self._still_blocked: set[str] = set()  # tasks that were seen between two retries since then
+
+    def is_empty(self) -> bool:
+        """Return True if no task is left to run, answer or land."""
+        counts = self._store.counts().queues
+        return not any(
+            counts[name].ready or counts[name].leased or counts[name].waiting for name in self._queues
+        )
+
+    def is_landing(self) -> bool:
+        """Return True if a branch is landing, or can land without the help of a person."""
+        for queue in self._landings:
+            blocked = {question.task_id for question in blockers.open_questions(self._store, queue)}
+            if self._store.backlog(queue).leased or any(
+                task.task_id not in blocked for task in find_all(self._store, queue, state="ready")
+            ):
+                return True
+        return False
+
+    def is_stuck(self) -> bool:
+        """Return True once only blocked tasks, and tasks that wait for them, have remained for a while.
+
+        A retry that is still running may be about to succeed, and a problem from an earlier run may have been
+        fixed. So each blocked task must also have been retried in this run, and released again.
+        """
+        now_us = self._runtime.elapsed_us()
+        if now_us < self._poll_at_us:
+            return False
+        self._poll_at_us = now_us + BLOCKED_POLL_SECONDS * SECOND_US
+        blocked = self._only_blocked()
+        if not blocked:
+            self._blocked_since_us = None
+            self._still_blocked.clear()
+            return False
+        if self._blocked_since_us is None:
+            self._blocked_since_us = now_us
+        if now_us - self._blocked_since_us < BLOCKED_SECONDS * SECOND_US:
+            return False
+        self._still_blocked.update(
+            task.task_id
+            for queue in self._queues
+            for task in find_all(self._store, queue, state="ready", since=self.started_at)
+        )
+        return blocked <= self._still_blocked and not self._waits_for_other_queues()
+
+    def _only_blocked(self) -> set[str]:
+        """Return the ids of the blocked tasks if no other task can run or awaits an answer, or else none."""
+        blocked = {
+            question.task_id
+            for queue in self._queues
+            for question in blockers.open_questions(self._store, queue)
+        }
+        if not blocked or any(self._store.backlog(queue).parked for queue in self._queues):
+            return set()
+        runnable = set()
+        for queue in self._queues:
+            for state in ("ready", "leased"):
+                for task in find_all(self._store, queue, state=state):
+                    if task.task_id not in blocked:
+                        return set()
+                    runnable.add(task.task_id)
+        return runnable
+
+    def _waits_for_other_queues(self) -> bool:
+        """Return True if a task waits for an unfinished task that this swarm does not work on."""
+        waiting, awaited = set(), set()
+        for queue in self._queues:
+            page = self._store.tasks(queue, "waiting", limit=PAGE_MAX)
+            while True:
+                for task in page.tasks:
+                    waiting.add(task.task_id)
+                    awaited.update(task.depends_on, task.children)
+                if page.next is None:
+                    break
+                page = self._store.tasks(queue, "waiting", limit=PAGE_MAX, after=page.next)
+        others = (self._store.task(task_id) for task_id in awaited - waiting - self._still_blocked)
+        return any(
+            task.queue not in self._queues and task.state in ("ready", "leased", "waiting") for task in others
+        )

@@ -1,0 +1,51 @@
+"""Detect swarms in other clones that work on the same queues.
+
+Without `[landing] push`, a branch exists only in the clone that created it. Each clone would then land a
+different part of the work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from tessera.library import Tessera
+from tessera.swarm.config import FILE
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.supervisor import parts
+
+
+def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str]:
+    """Return the locations (`HOST:CHECKOUT`) of other swarms that hold a valid lease in these queues."""
+    names, now = {*queues, *map(landing_tasks.queue_for, queues)}, store.counts().as_of
+    busy = (
+        worker.worker
+        for worker in store.workers()
+        if any(task.queue in names and task.expires_at > now for task in worker.tasks)
+    )
+    return _foreign(busy, root)
+
+
+def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) -> set[str]:
+    """Return the locations of other swarms that have claimed or finished tasks since a time."""
+    recent = (
+        task.worker
+        for queue in queues
+        for task in store.find_tasks(queue=queue, since=since, sort="changed").tasks
+        if task.worker is not None and task.state in ("leased", "done")
+    )
+    return _foreign(recent, root)
+
+
+def explanation(locations: Iterable[str]) -> str:
+    """Return the message for a swarm without `push` that shares its queues."""
+    return (
+        f"another clone ({', '.join(sorted(locations))}) is working on the same queues. Without a remote,"
+        f' each clone would get only a part of the work. Set push = "origin" under [landing] in the {FILE} of'
+        " both clones, or stop one of them with `tessera down`"
+    )
+
+
+def _foreign(workers: Iterable[str], root: Path) -> set[str]:
+    locations = (parts.location_of(worker) for worker in workers if not parts.is_own(worker, root))
+    return {location for location in locations if location}

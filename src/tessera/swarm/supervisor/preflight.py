@@ -1,0 +1,202 @@
+"""Before any agent starts, verify that work on the target branch could be prepared, checked and landed."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from tessera.core.atomic_write import atomic_write
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.swarm.blockers import Blocked
+from tessera.swarm.config import FILE
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import SIGNING_SECONDS
+from tessera.swarm.landing.check import Checker, CheckFailure
+from tessera.swarm.supervisor.processes import Signals
+from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.worker import Failed, Stopped
+
+OUTPUT_CHARS_MAX: Final = 2_000
+_PASSED: Final = "preflight.passed"  # in the state directory: a digest of the last commit and settings
+_MISSING_DEPENDENCY: Final = re.compile(
+    r"No module named|Cannot find (module|package)|not found|No such file or directory|ENOENT"
+)
+
+
+class Preflight:
+    """The steps that `tessera up` takes once, before it starts any process."""
+
+    def __init__(
+        self, repository: Repository, workspaces: Workspaces, say: Callable[[str], object], runtime: Runtime
+    ) -> None:
+        self._repository = repository
+        self._workspaces = workspaces
+        self._say = say
+        self._runtime = runtime
+
+    def run(self, signals: Signals) -> bool:
+        """Return True if agents may start, or False if a signal has interrupted the preflight.
+
+        Raise `InvalidRequest`, with the cause and the remedy, if no work could land.
+        """
+        try:
+            with signals.interrupting():
+                commit = self._fetch()
+                self._describe_landing(commit)
+            if self._repository.landing.preflight != "skip":
+                self._check(commit, signals.any_arrived)
+        except (KeyboardInterrupt, Stopped):
+            return False
+        except GitError as error:
+            raise InvalidRequest(f"no agent was started, because git failed: {error}") from None
+        return not signals.any_arrived()
+
+    def _fetch(self) -> str:
+        """Create the target branch if necessary, and return the commit from which tasks will start."""
+        repository, target, remote = self._repository, self._repository.target, self._repository.remote
+        tip = None
+        if remote is not None:
+            self._say(f"fetching {target} from {remote.label}")
+            try:
+                tip = remote.fetch(target)
+            except GitError as error:
+                raise InvalidRequest(
+                    f"cannot fetch {target} from {remote.label}, so no agent was started:\n{error}\n"
+                    f"Check the network and your credentials, or remove `push` from {FILE} to land locally"
+                ) from None
+        if repository.create_target():
+            self._say(f"created the branch {target}")
+        local = repository.local_target()
+        if remote is None:
+            return local
+        if difference := self._compare(local, tip):
+            self._say(difference)
+        return tip if tip and repository.clone.git.is_ancestor(local, tip) else repository.starting_point()
+
+    def _compare(self, local: str, tip: str | None) -> str | None:
+        """Explain what will happen if the local branch has commits that the remote lacks."""
+        repository, target, remote = self._repository, self._repository.target, self._repository.remote
+        assert remote is not None
+        if tip is None:
+            return f"{remote.label} has no branch {target} yet: the first landing creates it"
+        counts = repository.clone.git.text("rev-list", "--left-right", "--count", f"{local}...{tip}", "--")
+        ahead, behind = map(int, counts.split())
+        if repository.replaces_remote(local, tip):
+            return (
+                f"you have rewritten {target}: with `force`, the next landing replaces it on {remote.label}"
+            )
+        if not ahead:
+            return None
+        if remote.dropped_commits(target, local, tip):
+            return (
+                f"warning: {target} was rewritten on {remote.label}, and your {target} still has removed"
+                f" commits. Nothing can land until you run, on {target}: git pull --rebase {remote.label} {target}"
+            )
+        if not behind:
+            return (
+                f"your {target} is ahead of {remote.label} (commits: {ahead}): tasks start from your commits,"
+                " and the next landing pushes them too"
+            )
+        return (
+            f"your {target} has diverged from {remote.label} ({ahead} ahead, {behind} behind): tasks start"
+            f" from {remote.label}, and the next landing merges your commits and pushes them too"
+        )
+
+    def _describe_landing(self, commit: str) -> None:
+        repository, landing = self._repository, self._repository.landing
+        where = (
+            f"{repository.target} on {repository.remote.label}" if repository.remote else repository.target
+        )
+        self._say(f"branches land in {where}, after: {landing.check or 'no check'}")
+        if not repository.signs:
+            self._say("commits are not signed")
+            return
+        try:
+            args = ("commit-tree", "--gpg-sign", "-m", "Test the signer", f"{commit}^{{tree}}")
+            repository.clone.git.run(*args, timeout=SIGNING_SECONDS)
+        except GitError as error:
+            if landing.sign:
+                raise InvalidRequest(
+                    f"git cannot sign commits, so no agent was started:\n{error}\nUnlock your key or fix"
+                    f" user.signingKey, or set sign = false under [landing] in {FILE}"
+                ) from None
+            self._say(
+                f"warning: commit.gpgsign is set, but git cannot sign, so commits are not signed:\n{error}\n"
+                f"To require signatures, set sign = true under [landing] in {FILE}"
+            )
+        else:
+            self._say("commits are signed")
+
+    def _check(self, commit: str, should_stop: Callable[[], bool]) -> None:
+        """Run setup and the check on a commit, unless they have passed with these settings before."""
+        repository, workspace = self._repository, self._workspaces.settings
+        landing, target = repository.landing, repository.target
+        record = repository.clone.state / _PASSED
+        inputs = msgspec.json.encode((commit, workspace, landing.check, landing.timeout_seconds))
+        digest = hashlib.sha256(inputs).hexdigest().encode()
+        with suppress(OSError):
+            if record.read_bytes() == digest:
+                self._say(f"preflight: skipped, because this commit of {target} has passed before")
+                return
+        steps = " and ".join(f"`{command}`" for command in (workspace.setup, landing.check) if command)
+        self._say(f"preflight: {f'running {steps} in' if steps else 'creating'} a fresh worktree of {target}")
+        started_us = self._runtime.elapsed_us()
+        try:
+            failure = Checker(repository, self._workspaces).run(commit, should_stop)
+        except Blocked as error:
+            raise InvalidRequest(f"no agent was started: {error}") from None
+        except Failed as error:
+            failure = CheckFailure("the check does not finish", str(error))
+        if failure is not None:
+            self._explain(failure)
+            return
+        self._say(f"preflight: passed in {(self._runtime.elapsed_us() - started_us) / SECOND_US:.0f} s")
+        with atomic_write(record, sync=False) as file:
+            file.write(digest)
+
+    def _explain(self, failure: CheckFailure) -> None:
+        """Raise `InvalidRequest` for a failure, or only print a warning if the settings allow that."""
+        target = self._repository.target
+        if failure.in_setup:
+            raise InvalidRequest(
+                f"no agent was started, because {failure.output}\nFix `setup` under [workspace] in {FILE}."
+                f" It runs in a fresh worktree of {target}, with only the committed files and those in `copy`"
+            )
+        shortened = replace(failure, output=failure.output[-OUTPUT_CHARS_MAX:])
+        text = "\n".join(filter(None, (shortened.describe(target), self._likely_cause(failure))))
+        if self._repository.landing.preflight == "require":
+            raise InvalidRequest(
+                f"{text}\nNo agent was started."
+                f' To start anyway, set preflight = "warn" under [landing] in {FILE}'
+            )
+        self._say(
+            f"warning: {text}\nAgents start anyway, because a task may be meant to fix this."
+            " Only work that makes the check pass can land"
+        )
+
+    def _likely_cause(self, failure: CheckFailure) -> str | None:
+        """Return advice if the check seems to fail because of the settings, and not because of the code."""
+        if failure.code is None:
+            return f"If the check needs more time, raise timeout_seconds under [landing] in {FILE}."
+        if failure.cannot_run or _MISSING_DEPENDENCY.search(failure.output):
+            remedy = (
+                'Install them with a `setup` command, such as setup = "npm ci" or setup = "uv sync"'
+                if self._workspaces.settings.setup is None
+                else "Make sure that `setup` installs all that the check needs"
+            )
+            return (
+                "The check runs in a fresh worktree, without ignored files such as .venv, node_modules or"
+                f" .env. {remedy}, or list files in `copy`, under [workspace] in {FILE}."
+            )
+        if self._repository.checkout.git.run("--no-optional-locks", "status", "--porcelain", "-uno"):
+            return "The check runs on the committed files only, without your uncommitted changes."
+        return None

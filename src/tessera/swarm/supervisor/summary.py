@@ -1,0 +1,58 @@
+"""The closing summary of `tessera up`: what has become of the user's tasks, and what to do next."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from tessera.core.safe_text import shortened
+from tessera.library import Tessera
+from tessera.swarm.supervisor.advice import LINES_MAX, Advice
+from tessera.swarm.supervisor.progress import REASON_CHARS, TITLE_CHARS
+from tessera.swarm.supervisor.task_status import Status, UserTask
+
+_OPEN_QUESTIONS: Final = ("questions", "list", "--open")
+_PROBLEMS_MAX: Final = 3  # blocked tasks usually share one cause
+
+
+def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Advice) -> Iterator[str]:
+    """Yield the failed and blocked tasks with advice, and then one line of counts for each queue."""
+    tasks = [task for tasks in by_queue.values() for task in tasks]
+    yield from _failures([task for task in tasks if task.status is Status.FAILED], advice)
+    yield from _blocked([task for task in tasks if task.status is Status.BLOCKED], advice)
+    if any(task.status is Status.WAITING and task.last.wait_reason == "input" for task in tasks):
+        yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
+    for queue, queue_tasks in by_queue.items():
+        counts, costs = Counter(task.status for task in queue_tasks), store.costs(queue)
+        shown = (f"{counts[status]:,} {status}" for status in Status if counts[status])
+        spent = f"; ${costs.total_usd:,.2f}, {costs.tokens:,} tokens" if costs.looked else ""
+        yield f"{queue}: {', '.join(shown) or 'no tasks'}{spent}"
+
+
+def _failures(tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
+    recent = sorted(tasks, key=lambda task: task.last.updated_at)[-LINES_MAX:]
+    for task in recent:
+        last = task.last
+        what = "failed" if last.task_id in task.task_ids else "could not land"
+        yield f"{what}: {shortened(task.title, TITLE_CHARS)}: {shortened(task.reason, REASON_CHARS)}"
+        if last.state == "dead":
+            yield f"  To see why: {advice.command('tasks', 'logs', last.task_id)}"
+        if last.state != "done":  # a refusal is final
+            yield f"  To try again: {advice.command('retry', last.task_id)}"
+    if more := len(tasks) - len(recent):
+        yield f"{more:,} more have failed. To see why: {advice.command('tasks', 'failures')}"
+
+
+def _blocked(tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
+    by_problem: dict[str, list[UserTask]] = {}
+    for task in tasks:
+        first_line, _, details = task.reason.partition("\n")  # the first line names the task
+        by_problem.setdefault(details.rpartition("\n")[0] or first_line, []).append(task)
+    for problem, (task, *others) in list(by_problem.items())[:_PROBLEMS_MAX]:
+        also = f" and {len(others):,} more" if others else ""
+        yield f"blocked: {shortened(task.title, TITLE_CHARS)}{also}: {problem}"
+    if len(by_problem) > _PROBLEMS_MAX:
+        yield f"To see the other problems: {advice.command(*_OPEN_QUESTIONS)}"
+    if tasks:
+        yield f"No work is lost. After you have fixed this, continue with: {advice.command('up', '--drain')}"

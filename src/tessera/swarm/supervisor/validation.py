@@ -1,0 +1,47 @@
+"""Reject mistakes in `swarm.toml` and in a task list before `tessera up` changes anything."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.names import EFFECT_CLASSES
+from tessera.swarm.config import FILE, Swarm
+from tessera.swarm.runners.programs import program
+
+_PLAIN_NAME: Final = re.compile(r"\w[\w.-]*")  # not a path, an assignment or other shell syntax
+
+
+def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
+    """Install missing adapters. Raise `InvalidRequest` if an agent program or command is not installed."""
+    for block in swarm.agents:
+        if block.live:
+            from tessera.swarm.runners.live import session
+
+            session.check(block.runs)
+        elif block.program is not None:
+            for name in (block.program, *(one.program for one in block.fallback if one.program)):
+                program(name, say)
+        elif _PLAIN_NAME.fullmatch(name := block.runs.split()[0]) and not _is_shell_command(name):
+            raise InvalidRequest(f"{FILE}: command: {name} is not installed, or not in the PATH")
+
+
+def require_agents_for(tasks: Sequence[Mapping[str, Any]], swarm: Swarm) -> None:
+    """Raise `InvalidRequest` if no agent on a task's queue accepts the task's effect class."""
+    for task in tasks:
+        blocks = [block for block in swarm.agents if task["queue"] in block.all_queues]
+        effect = task.get("effect_class", "read")
+        if not any(effect in (block.effect_classes or EFFECT_CLASSES) for block in blocks):
+            raise InvalidRequest(
+                f"no agent in {FILE} takes tasks of the effect class {effect!r}: {task['brief']['do']!r}."
+                " End the line with another class, such as effect=write-repo, or change effect_classes"
+            )
+
+
+def _is_shell_command(name: str) -> bool:
+    """Return True if a name is a program, or a builtin or keyword of the shell."""
+    argv = ["/bin/sh", "-c", 'command -v "$0"', name]
+    return subprocess.run(argv, capture_output=True, check=False).returncode == 0  # noqa: S603

@@ -1,0 +1,49 @@
+"""The main program of each worker that `tessera up` starts.
+
+The spec arrives as JSON on stdin. On the command line, other users could read `[workspace] env`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+import msgspec
+
+import tessera
+from tessera.core.errors import TesseraError
+from tessera.core.text_decoding import decoded
+from tessera.library import Tessera
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor.progress import TaskProgress, say
+from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.command_handler import run_worker, store_environment
+
+
+def main() -> None:
+    """Run the worker until a signal stops it. The environment names the store and the key."""
+    spec = msgspec.json.decode(sys.stdin.buffer.read(), type=WorkerSpec)
+    url, key_file = os.environ["TESSERA_STORE"], os.environ.get("TESSERA_KEY_FILE") or None
+    try:
+        with tessera.open(url, key=key_file and decoded(Path(key_file).read_bytes()).strip()) as store:
+            _run(spec, store, store_environment(url, key_file))
+    except (TesseraError, OSError) as error:
+        sys.exit(f"error: {error}")
+
+
+def _run(spec: WorkerSpec, store: Tessera, store_env: dict[str, str]) -> None:
+    progress = TaskProgress(store, spec)
+    if spec.agents is None:
+        from tessera.swarm.landing import lander
+
+        lander.create_worker(spec, store, say, progress, once=False).run()
+    else:
+        from tessera.swarm.workers import agent_worker
+
+        with agent_worker(spec, store, store_env, say, progress, breaker=CircuitBreaker()) as worker:
+            run_worker(worker, once=False, drain=False)
+
+
+if __name__ == "__main__":
+    main()

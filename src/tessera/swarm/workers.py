@@ -1,0 +1,106 @@
+"""Build the worker that runs agents on a repository, from a `WorkerSpec`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, Protocol
+
+from tessera.core.runtime import real_runtime
+from tessera.library import Tessera
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.runners.agent_limits import AgentLimits
+from tessera.swarm.runners.command import ShellCommandHandler
+from tessera.swarm.runners.handler import Settings
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor import leftovers
+from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.worker import Worker
+from tessera.worker.attempt import Handler
+from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.command_handler import GRACE_SECONDS
+from tessera.worker.reports import Listener
+from tessera.worker.slots import MayClaim
+
+LONG_POLL_SECONDS: Final = 20
+
+
+class Reporter(Listener, Protocol):
+    """A worker listener that also observes the handler."""
+
+    def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
+        """Wrap an async handler. `is_agent` is False if it runs a plain command."""
+
+
+@contextmanager
+def agent_worker(
+    spec: WorkerSpec,
+    store: Tessera,
+    store_env: Mapping[str, str],
+    say: Callable[[str], object],
+    reporter: Reporter,
+    *,
+    kinds: Sequence[str] = (),
+    breaker: CircuitBreaker | None,
+) -> Iterator[Worker]:
+    """Yield a worker that is ready to run. First end the processes that a killed worker left behind.
+
+    Args:
+        spec: The worker's settings. `spec.agents` must be set.
+        store: The open store.
+        store_env: The environment variables with which agents reach the store.
+        say: Receives messages for the user.
+        reporter: Receives the outcome of each attempt.
+        kinds: The kinds of task to claim. Default: all.
+        breaker: Stops the worker if a plain command repeatedly fails to start.
+
+    Raises:
+        InvalidRequest: The repository, the base branch or the agent program is unusable.
+    """
+    agents, runtime = spec.agents, real_runtime()
+    assert agents is not None
+    repository = Repository(Path(spec.repository), spec.landing, say)
+    repository.checkout.commit_of(repository.target)
+    for queue in spec.queues if spec.lands else ():
+        landing_tasks.define_queue_for(store, queue)
+    leftovers.end_orphans(repository)
+    workspaces = Workspaces(repository, spec.workspace, say)
+    limits = AgentLimits(store, spec, say, runtime)
+    settings = Settings(spec, repository, workspaces, limits, store_env, say, runtime)
+    worker = Worker(
+        spec.queues,
+        store,
+        name=spec.name,
+        parallel=1 if agents.live else agents.count,
+        effect_classes=agents.effect_classes or None,
+        wait_seconds=0 if agents.live else LONG_POLL_SECONDS,  # a long poll would leave a session unattended
+        poll_seconds=spec.poll_seconds,
+        grace_seconds=GRACE_SECONDS + 1,
+        listener=reporter,
+    )
+    with _handler(settings, store, breaker) as (handler, may_claim):
+        worker.handles(*kinds)(reporter.watch(handler, is_agent=agents.program is not None))
+        worker.ask_before_claims(may_claim)
+        yield worker
+
+
+@contextmanager
+def _handler(
+    settings: Settings, store: Tessera, breaker: CircuitBreaker | None
+) -> Iterator[tuple[Handler, MayClaim]]:
+    """Yield the handler for the spec's kind of agent, and the function that permits each claim."""
+    agents = settings.spec.agents
+    assert agents is not None
+    if agents.program is None:
+        yield ShellCommandHandler(settings, breaker), settings.limits.may_claim
+    elif agents.live:
+        from tessera.swarm.runners.live.handler import live_handler
+
+        with live_handler(settings, store) as handler:
+            yield handler, handler.may_claim
+    else:
+        from tessera.swarm.runners.acp import AcpHandler  # deferred: its SDK takes a second to load
+
+        yield AcpHandler(settings), settings.limits.may_claim
