@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
+import tessera
 from tessera.core.child_process import ChildProcess
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
@@ -182,6 +183,7 @@ def test_an_interrupted_setup_runs_again_and_is_never_committed(trees: WorktreeF
     trees.log.with_suffix(".ok").touch()
     trees.workspaces.prepare(resumed)
     assert trees.logged() == ["setup", "setup", "teardown", "setup"]
+    trees.repository.worktrees.save(abandoned, "Leftovers")
     assert trees.remove(resumed) == trees.remove(abandoned) == []
     assert trees.logged()[4:] == ["teardown", "teardown"]
 
@@ -294,17 +296,21 @@ def test_only_selected_ignored_files_are_copied(
     trees.configure(copy=("certs/", "*.db*", ".tessera"))
     listed: list[object] = []
     listdir = os.listdir
-    monkeypatch.setattr(os, "listdir", lambda path: listed.append(path) or listdir(path))
-    worktree = trees.prepared(TESSERA_STORE=str(project.path / "mine.db"))
+    monkeypatch.setattr(os, "listdir", lambda path: listed.append(str(path)) or listdir(path))
+    monkeypatch.setenv("TESSERA_STORE", str(project.path / "mine.db"))
+    with tessera.open(str(project.path / "opened.db")):
+        worktree = trees.prepared()
+    for file in project.path.glob("opened.db*"):
+        file.unlink()
     assert files_in(worktree.path) - set(worktree.git.fields("ls-files", "-z")) == wanted | {".git"}
-    assert project.path / "certs" in listed
-    assert project.path / "node_modules" not in listed
+    assert f"{project.path}/certs" in listed
+    assert f"{project.path}/node_modules" not in listed
     assert (worktree.path / ".env").stat().st_mode & 0o777 == 0o600
 
     trees.run(worktree, "echo changed | tee .env > app/.env; rm .gitignore")
     assert (project.path / ".env").read_text() == ".env\n"
     os.utime(project.write("app/.env", "fixed"), (2**32, 2**32))
-    trees.workspaces.prepare(worktree, env={"TESSERA_STORE": str(project.path / "mine.db")}, again=True)
+    trees.workspaces.prepare(worktree, again=True)
     assert trees.run(worktree, "cat .env app/.env") == "changed\nfixed"
     assert trees.remove(worktree) == [".gitignore"]
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Collection, Iterable
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from tessera.core.atomic_write import atomic_write
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.clone import Clone, quoted
@@ -26,6 +27,7 @@ _OPERATIONS: Final = {
     "BISECT_START": "bisect",
 }
 _GENERATED: Final = "tessera-generated"
+_EARLIER_WORK: Final = "tessera-earlier-work"  # exists only until generated files are recorded
 _PATTERN_SYNTAX: Final = re.compile(r"([\\*?\[ ])")
 
 
@@ -111,6 +113,7 @@ class Worktree:
 
     def stage(self, *, new_files: bool = True) -> None:
         """Stage all changes, except in files that only look modified or that only setup has changed."""
+        self._mark_generated()
         pathspecs = [".", *(f":(exclude,literal){name}" for name in self._untouched())]
         self.git.run(
             "add",
@@ -143,17 +146,31 @@ class Worktree:
             self.git.run(*command, "--no-gpg-sign", stdin=text)
         return True
 
-    def changed_files(self) -> list[str]:
-        """Return the modified and untracked files, apart from those that the setup command generated."""
-        return sorted(set(self._modified()) - set(self._untouched())) + self._untracked()
-
-    def mark_generated(self, keep: Collection[str] = ()) -> None:
-        """Keep the current uncommitted changes out of later commits. Call this after preparing the worktree.
+    @contextmanager
+    def generating(self) -> Iterator[None]:
+        """Keep what the block, such as a setup command, creates or changes out of later commits.
 
         New files become ignored in this worktree. Changes to tracked files, such as a rewritten lock file,
-        are left out unless the file changes again. The files in `keep` are an agent's work, and are exempt.
+        are left out unless the file changes again. Uncommitted work from before the block is not affected.
+        If this process is killed during the block, the next `generating` or `stage` completes the job.
         """
-        work = set(keep)
+        if self.is_empty():  # with a repaired link, it would look as if an agent had deleted every file
+            self.path.mkdir(parents=True, exist_ok=True)
+        elif not (self.git_dir / _EARLIER_WORK).exists():
+            self.repair_link()
+            work = [*set(self._modified()).difference(self._untouched()), *self._untracked()]
+            with atomic_write(self.git_dir / _EARLIER_WORK, sync=False) as file:
+                file.write(_joined(work))
+        try:
+            yield
+        finally:
+            self._mark_generated()
+
+    def _mark_generated(self) -> None:
+        """Record the changes since `generating` began as generated, unless that is done already."""
+        if not (self.git_dir / _EARLIER_WORK).exists() or self.is_empty():
+            return
+        work = set(os.fsdecode((self.git_dir / _EARLIER_WORK).read_bytes()).split("\0")[:-1])
         generated = {name: _fingerprint(self.path / name) for name in self._modified() if name not in work}
         (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(_by_bytes(generated)))
         untracked = self._untracked("--directory", "--no-empty-directory")
@@ -162,17 +179,24 @@ class Worktree:
             untracked = [entry for entry in untracked if entry not in mixed]
             untracked += [name for name in self._untracked() if name.startswith(mixed) and name not in work]
         self.ignore(untracked)
+        (self.git_dir / _EARLIER_WORK).unlink(missing_ok=True)
 
     def ignore(self, untracked: Collection[str]) -> None:
         """Make git ignore these paths in this worktree only, without editing `.gitignore`."""
         if not untracked:
             return
-        ignore = self.git_dir / "tessera-ignore"
-        rules = ignore.read_bytes() if ignore.exists() else self._global_ignore_rules()
-        patterns = ["/" + _PATTERN_SYNTAX.sub(r"\\\1", name) for name in untracked if "\n" not in name]
-        ignore.write_bytes(rules + os.fsencode("\n" + "\n".join(patterns) + "\n"))
-        with (self.git_dir / "config.worktree").open("a") as config:
-            config.write(f"[core]\n\texcludesFile = {quoted(str(ignore))}\n")
+        ignore, config = self.git_dir / "tessera-ignore", self.git_dir / "config.worktree"
+        rules = _content(ignore) or self._global_ignore_rules() + b"\n"
+        patterns = (
+            os.fsencode("/" + _PATTERN_SYNTAX.sub(r"\\\1", name)) for name in untracked if "\n" not in name
+        )
+        known = set(rules.splitlines())
+        with atomic_write(ignore, sync=False) as file:
+            file.write(rules + b"".join(pattern + b"\n" for pattern in patterns if pattern not in known))
+        setting = os.fsencode(f"[core]\n\texcludesFile = {quoted(str(ignore))}\n")
+        if setting not in _content(config):
+            with config.open("ab") as settings:
+                settings.write(setting)
 
     def files_with_conflict_markers(self, base: str) -> list[str]:
         """Return the files that changed since `base` and have gained conflict markers."""

@@ -16,35 +16,41 @@ from fnmatch import fnmatchcase
 from pathlib import Path, PurePath
 from typing import Final
 
+import psutil
+
+from tessera.core.store_urls import DEFAULT_STORE
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import Git
+from tessera.swarm.git.state_directory import state_home
 from tessera.swarm.git.worktree import Worktree
 
 FILE: Final = ".worktreeinclude"
 _NEVER_COPIED: Final = frozenset({".git", CONTROL_DIRECTORY})
 
 
-def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str], private: Collection[Path]) -> None:
+def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> None:
     """Copy the files that `.worktreeinclude` and `patterns` select, and make the worktree ignore them.
 
-    A file that the worktree tracks is never replaced, and an earlier copy only by a newer file. Paths that
-    start with one of the paths in `private` are never copied.
+    A file that the worktree tracks is never replaced, and an earlier copy only by a newer file.
     """
     file = checkout.root / FILE
     lines = os.fsdecode(file.read_bytes()).removeprefix("\ufeff").splitlines() if file.is_file() else []
     if not (patterns := [*lines, *patterns]):
         return
-    prefixes = tuple(map(str, private))
-    selected = _select(checkout, patterns, prefixes)
+    private = _private_paths(checkout.root)
+    selected = _select(checkout, patterns, private)
     tracked = set(worktree.git.fields("ls-files", "-z")) if selected else set()
     names = [name for name in selected if name not in tracked]
-    names.sort(key=lambda name: (checkout.root / name).is_symlink())  # a link needs its target first
+    names.sort(key=lambda name: os.path.islink(f"{checkout.root}/{name}"))  # a link needs its target first
     # First, so that no crash and no change to `.gitignore` can lead to a commit with the user's secrets.
     worktree.ignore(list(dict.fromkeys(selected[name] for name in names)))
+    is_usable: dict[str, bool] = {}  # by directory
     for name in names:
-        with suppress(FileNotFoundError):  # the user deleted it meanwhile
-            if make_parents(worktree.path, name):
-                _copy_file(checkout.root, worktree, name, prefixes)
+        if (directory := os.path.dirname(name)) not in is_usable:
+            is_usable[directory] = make_parents(worktree.path, name)
+        if is_usable[directory]:
+            with suppress(FileNotFoundError):  # the user deleted it meanwhile
+                _copy_file(checkout.root, worktree, name, private)
 
 
 def make_parents(worktree: Path, name: str) -> bool:
@@ -61,6 +67,17 @@ def make_parents(worktree: Path, name: str) -> bool:
         except FileNotFoundError:
             directory.mkdir()
     return True
+
+
+def _private_paths(root: Path) -> tuple[str, ...]:
+    """Return the prefixes of the paths of the store, its key and the state directory within the checkout."""
+    configured = filter(None, map(os.environ.get, ("TESSERA_STORE", "TESSERA_KEY_FILE")))
+    # A SQLite store that was named on the command line is open in this process, with its write-ahead log.
+    opened = (
+        file.path.removesuffix("-wal") for file in psutil.Process().open_files() if file.path.endswith("-wal")
+    )
+    paths = [root / DEFAULT_STORE, state_home(), *(Path(path).resolve() for path in (*configured, *opened))]
+    return tuple(str(path) for path in paths if path.is_relative_to(root))
 
 
 def _select(checkout: Checkout, patterns: list[str], private: tuple[str, ...]) -> dict[str, str]:
@@ -112,18 +129,22 @@ class _Matcher:
 
 def _files(root: Path, name: str, private: tuple[str, ...]) -> Iterator[str]:
     """Yield the regular files and symbolic links at or below a path in the checkout."""
-    path = root / name
-    if _is_private(root, path, private):
+    path = f"{root}/{name}"
+    if _is_private(root, name, private):
         return
-    if path.is_symlink() or path.is_file():
+    try:
+        mode = os.lstat(path).st_mode
+        children = os.listdir(path) if stat.S_ISDIR(mode) else []
+    except FileNotFoundError:  # the user deleted it meanwhile
+        return
+    if stat.S_ISREG(mode) or stat.S_ISLNK(mode):
         yield name
-    elif path.is_dir():
-        for child in os.listdir(path):
-            yield from _files(root, f"{name}/{child}", private)
+    for child in children:
+        yield from _files(root, f"{name}/{child}", private)
 
 
-def _is_private(root: Path, path: Path, private: tuple[str, ...]) -> bool:
-    return str(path).startswith(private) or not _NEVER_COPIED.isdisjoint(path.parts[len(root.parts) :])
+def _is_private(root: Path, name: str, private: tuple[str, ...]) -> bool:
+    return f"{root}/{name}".startswith(private) or not _NEVER_COPIED.isdisjoint(name.split("/"))
 
 
 def _copy_file(root: Path, worktree: Worktree, name: str, private: tuple[str, ...]) -> None:
@@ -139,7 +160,7 @@ def _copy_file(root: Path, worktree: Worktree, name: str, private: tuple[str, ..
     if source.is_symlink():
         target = link = Path(os.path.realpath(source))
         if target.is_relative_to(root):  # point at the worktree's counterpart, or else copy the content
-            if _is_private(root, target, private):
+            if _is_private(root, str(target.relative_to(root)), private):
                 return
             counterpart = worktree.path / target.relative_to(root)
             is_content = target.is_file() and not counterpart.exists()

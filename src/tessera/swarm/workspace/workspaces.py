@@ -6,27 +6,22 @@ Progress is recorded in each worktree's git directory, so that any process can c
 from __future__ import annotations
 
 import hashlib
-import os
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Final
 
 import msgspec
 
 from tessera.core.atomic_write import atomic_write
-from tessera.core.store_urls import DEFAULT_STORE
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.git.state_directory import state_home
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.workspace import caches, included_files, ports, strays
 from tessera.swarm.workspace.launcher import NO_VARIABLES, CommandResult, Launcher, never
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
 _PREPARATION: Final = "tessera-preparation"  # exists from the start of setup until teardown has run
-_WORK: Final = "tessera-work-before-setup"  # exists while generated files are not yet marked
 # Teardown gets these variables as setup did. Others may hold secrets, so they are not written to disk.
 _RECORDED: Final = ("TESSERA_TASK_ID", "TESSERA_QUEUE", "TESSERA_KIND", "TESSERA_WORKER", "TESSERA_ATTEMPT")
 
@@ -102,7 +97,6 @@ class Workspaces:
     def remove(self, worktree: Worktree, message: str) -> None:
         """Commit a worktree's remaining work with `message`, release the worktree, and delete it."""
         self.launcher(worktree).end_processes()
-        _mark_generated(worktree)  # in case a crash interrupted setup
         self._repository.worktrees.remove(worktree, message, lambda: self.release(worktree))
 
     def _is_current(self, preparation: _Preparation) -> bool:
@@ -118,10 +112,9 @@ class Workspaces:
         settings, repository = self.settings, self._repository
         record = _Preparation(strays.owner(), {name: env[name] for name in _RECORDED if name in env})
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
-        private = _private_paths(repository.root, env)
-        included_files.copy(repository.checkout, worktree, settings.copy, private)
+        included_files.copy(repository.checkout, worktree, settings.copy)
         if settings.setup is not None:
-            with _generating(worktree):
+            with worktree.generating():
                 _write(worktree, record)
                 result = self.launcher(worktree).run(
                     settings.setup,
@@ -144,7 +137,7 @@ class Workspaces:
         _write(worktree, msgspec.structs.replace(preparation, settings=None))
         try:
             if command is not None:
-                with _generating(worktree):
+                with worktree.generating():
                     result = self.launcher(worktree).run(
                         command, env=preparation.env, timeout=self.settings.timeout_seconds
                     )
@@ -164,39 +157,6 @@ class Workspaces:
             cause = f"failed with exit code {result.code}"
         output = f":\n{result.output[-ERROR_CHARS_MAX:]}" if result.output else " and printed nothing"
         return f"the {setting} command `{command}` {cause}{output}"
-
-
-@contextmanager
-def _generating(worktree: Worktree) -> Iterator[None]:
-    """Keep the files that the block creates or changes out of commits, even if the block is interrupted."""
-    if worktree.is_empty():  # with a repaired link, it would look as if an agent had deleted every file
-        worktree.path.mkdir(parents=True, exist_ok=True)
-    elif not (worktree.git_dir / _WORK).exists():
-        worktree.repair_link()
-        with atomic_write(worktree.git_dir / _WORK, sync=False) as file:
-            file.write(os.fsencode("\0".join(worktree.changed_files())))
-    try:
-        yield
-    finally:
-        _mark_generated(worktree)
-
-
-def _mark_generated(worktree: Worktree) -> None:
-    """Mark all changes since `_generating` began as generated. Do nothing if they are marked already."""
-    file = worktree.git_dir / _WORK
-    if file.exists() and not worktree.is_empty():
-        worktree.repair_link()
-        worktree.mark_generated(keep=[name for name in os.fsdecode(file.read_bytes()).split("\0") if name])
-        file.unlink(missing_ok=True)
-
-
-def _private_paths(root: Path, env: Mapping[str, str]) -> list[Path]:
-    """Return the paths of the store, its key and the state directory, if they are in the checkout."""
-    values = (
-        source.get(name) for source in (env, os.environ) for name in ("TESSERA_STORE", "TESSERA_KEY_FILE")
-    )
-    paths = [root / DEFAULT_STORE, state_home(), *(Path(value).resolve() for value in values if value)]
-    return [path for path in paths if path.is_relative_to(root)]
 
 
 def _read(worktree: Worktree) -> _Preparation | None:
