@@ -17,6 +17,7 @@ import pytest
 
 import tessera
 from tessera.core.child_process import ChildProcess
+from tessera.swarm import blockers
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -434,3 +435,46 @@ def test_setup_hides_the_users_python_environment(
 def test_invalid_settings_are_refused(settings: dict[str, object]) -> None:
     with pytest.raises(msgspec.ValidationError, match=r"env|cache"):
         msgspec.convert(settings, Workspace)
+
+
+def test_up_prepares_the_worktrees_of_agents_and_of_the_check(project: Project, tmp_path: Path) -> None:
+    """Teardown follows each setup, also after a cancellation. A broken setup fails no task."""
+    log, outage = tmp_path / "log", tmp_path / "outage"
+    project.commit(".gitignore", ".env")
+    project.write(".env", "secret")
+    project.write(".worktreeinclude", ".env")
+    is_prepared = (
+        'grep -q secret .env && test "$(cat deps/port)" = "${TESSERA_PORT_0:?}" && kill -0 "$(cat deps/pid)"'
+    )
+    project.write_config(
+        {"command": f'{is_prepared} && touch "$WHO" && if test "$WHO" = slow; then sleep 600; fi'},
+        workspace={
+            "setup": f'echo "setup $WHO" >> {log}; ! cat {outage} 2> /dev/null || exit 1; mkdir deps;'
+            ' echo "$TESSERA_PORT_0" > deps/port; sleep 600 & echo $! > deps/pid',
+            "teardown": f'echo "teardown $WHO" >> {log}; touch dump',
+            "env": {"WHO": "${TESSERA_TASK_ID:-check}"},
+        },
+        landing={"check": f'{is_prepared} && echo "passed $WHO" >> {log}'},
+    )
+    project.store.define_queue("fixes", heartbeat_seconds=3, miss_limit=10)
+    project.task("slow")
+    with project.start("up") as swarm:
+        until(lambda: project.worktrees() and (project.worktree_path("slow+1") / "slow").exists())
+        outage.write_text("the registry is down")
+        project.store.cancel("slow", "No longer needed.")
+        project.task("late")
+        until(lambda: blockers.open_questions(project.store, "fixes"))
+        assert "the registry is down" in blockers.open_questions(project.store, "fixes")[0].question
+        outage.unlink()
+        until(lambda: project.holds("main:late"))
+        swarm.terminate()
+        swarm.communicate(timeout=60)
+    assert project.store.task("late").failures == 0
+    assert blockers.open_questions(project.store, "fixes") == []
+    assert project.files() == [".gitignore", "README", "late"]
+    assert project.files("tessera/slow/1") == [".gitignore", "README", "slow"]
+    assert (project.worktrees(), project.running()) == ([], [])
+    lines = log.read_text().splitlines()
+    assert lines.count("passed check") == 2  # before the agents start, and for the landing
+    for name in ("slow", "late", "check"):
+        assert lines.count(f"setup {name}") == lines.count(f"teardown {name}") > 0
