@@ -87,10 +87,13 @@ def violations(page: Page, *rules: str) -> list[str]:
     The script is injected by the test, because the page's Content Security Policy would block it.
     """
     assert AXE.is_file(), "run `make browser`"
-    page.evaluate("axe => { if (!window.axe) (0, eval)(axe); }", AXE.read_text(encoding="utf-8"))
-    found = page.evaluate("rules => axe.run(rules.length ? { runOnly: rules } : {})", list(rules))
+    if not page.evaluate("() => 'axe' in window"):
+        page.evaluate("axe => { (0, eval)(axe); }", AXE.read_text(encoding="utf-8"))
+    # Every rule still runs. Describing and transferring the elements that pass would take most of the time.
+    options = {"resultTypes": ["violations"], **({"runOnly": list(rules)} if rules else {})}
+    found = page.evaluate("async options => (await axe.run(options)).violations", options)
     return [
         f"{violation['id']} ({violation['impact']}): {node['target']} {node['failureSummary']}"
-        for violation in found["violations"]
+        for violation in found
         for node in violation["nodes"]
     ]
