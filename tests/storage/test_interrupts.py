@@ -74,11 +74,13 @@ def traced(interrupt: Interrupt) -> Iterator[None]:
 
 
 @pytest.fixture
-def engine(tmp_path: Path) -> Iterator[DirectEngine]:
+def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[DirectEngine]:
     """An engine with one queue."""
     engine = DirectEngine(str(tmp_path / "s.db"), real_runtime())
     engine.submit(define_queue, OWNER, DefineQueue(name="q")).result()
     yield engine
+    # An interrupt can lose a reader's slot, for which closing waits. No query is running any more.
+    monkeypatch.setattr(readers, "LOOK_SECONDS_MAX", 0.1)
     engine.close()
 
 

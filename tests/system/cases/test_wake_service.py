@@ -8,16 +8,27 @@ import signal
 import stat
 import subprocess
 import sys
+from contextlib import closing
 
+import apsw
 import pytest
 
 from tessera.testing import DEATH
 from tessera.wake.errors import NoService
+from tessera.wake.limits import LEASE_MS
+from tests.system.cases.races import LONG
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.test_patience import WrappedTerminal
 from tests.wake.test_tmux import attach
 
 TMUX_POINTS = ["wake.tmux.pasted", "wake.tmux.entered"]
+
+
+def shorten_lease(daemon: Daemon) -> None:
+    """Make the lease that a crashed service left expire soon after a restart, except with TESSERA_LONG=1."""
+    if not LONG:
+        with closing(apsw.Connection(str(daemon.directory / "state" / "wake.db"))) as file:
+            file.execute("update messages set lease_expires_at = lease_expires_at - ?", (LEASE_MS - 2_000,))
 
 
 @pytest.mark.parametrize("point", TMUX_POINTS)
@@ -33,6 +44,7 @@ def test_w13_crash_while_typing(daemon: Daemon, tmux: Tmux, point: str) -> None:
     sent = daemon.send("k", "the text")
     assert daemon.process.wait(timeout=20) == DEATH
     daemon.process.communicate()
+    shorten_lease(daemon)
     daemon.start()
     until(lambda: daemon.message(sent["message_id"])["state"] == "injected", "the wake to arrive", 40)
     submitted = log.submitted()
