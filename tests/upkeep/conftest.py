@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import copy
+import shutil
+from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +26,16 @@ class SampleStore:
         with self.open() as store:
             self.issued: dict[str, Any] = sample_data.build(store, self.world)
 
+    def copy_to(self, directory: Path) -> SampleStore:
+        """Return an independent copy in `directory`, whose clock and ids continue from this sample's."""
+        shutil.copytree(self.directory, directory, dirs_exist_ok=True)
+        twin = copy.copy(self)
+        twin.directory, twin.path, twin.issued = directory, str(directory / "store.db"), dict(self.issued)
+        number = next(self.world._numbers)
+        self.world._numbers = count(number)  # so that every copy starts with the same id
+        twin.world = replace(self.world, reached=list(self.world.reached), _numbers=count(number))
+        return twin
+
     def open(self, path: str | None = None) -> tessera.Tessera:
         """Open the store, or another one, on the sample's clock."""
         return tessera.open(path or self.path, runtime=self.world.runtime())
@@ -38,7 +52,13 @@ class SampleStore:
         return file
 
 
+@pytest.fixture(scope="session")
+def sample_template(tmp_path_factory: pytest.TempPathFactory) -> SampleStore:
+    """A sample store that is never changed. Copying it is faster than filling a store for each test."""
+    return SampleStore(tmp_path_factory.mktemp("sample"))
+
+
 @pytest.fixture
-def sample(tmp_path: Path) -> SampleStore:
+def sample(tmp_path: Path, sample_template: SampleStore) -> SampleStore:
     """A new sample store."""
-    return SampleStore(tmp_path)
+    return sample_template.copy_to(tmp_path)

@@ -81,8 +81,11 @@ class DiskTrace:
         survival_rate = 1.0 if rng is None else rng.choice((0.0, 0.5, 1.0))
         if survival_rate and len(content) < end:
             content.extend(bytes(end - len(content)))
+        if rng is None:
+            content[entry.offset : end] = entry.data
+            return
         for start in range(0, len(entry.data), SECTOR):
-            if rng is None or rng.random() < survival_rate:
+            if rng.random() < survival_rate:
                 piece = entry.data[start : start + SECTOR]
                 content[entry.offset + start : entry.offset + start + len(piece)] = piece
 

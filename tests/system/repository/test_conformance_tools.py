@@ -14,6 +14,7 @@ import pytest
 from conformance import lock, stub
 
 ROOT = Path(__file__).parents[3]
+NO_FUZZER = "-p no:schemathesis"  # the suite does not use this plugin, which is slow to import
 
 
 @pytest.fixture
@@ -44,7 +45,7 @@ def run(folder: Path, module: str, *arguments: str) -> subprocess.CompletedProce
     return subprocess.run(
         [sys.executable, "-m", module, *arguments],
         cwd=folder,
-        env=os.environ | {"BACKEND": "store", "PYTHONDONTWRITEBYTECODE": "1"},
+        env=os.environ | {"BACKEND": "store", "PYTHONDONTWRITEBYTECODE": "1", "PYTEST_ADDOPTS": NO_FUZZER},
         capture_output=True,
         text=True,
         timeout=120,
