@@ -1,7 +1,7 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
 .PHONY: help demo quick test system-programs tmux cargo postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
-	test-packages test-backends suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
+	test-conventions test-packages test-backends suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
 BIN := .venv/bin
@@ -10,6 +10,8 @@ BACKEND ?= store
 unexport PYTHONDONTWRITEBYTECODE
 # Most tests wait for another process, a terminal or a disk, so use more processes than cores.
 PROCESSES ?= 3
+# For `make test`, whose CPU time is the limit: three processes leave a fifth of two cores idle.
+TEST_PROCESSES ?= 5
 # Syncs and file creation take a fifth of the tests' CPU time, so tests/ uses a RAM disk if there is room.
 # The conformance suite and the long tests use the real disk.
 IN_MEMORY ?= $(shell df -Pk /dev/shm 2> /dev/null | awk 'NR == 2 && $$4 > 4000000' | grep -q . \
@@ -46,17 +48,17 @@ test:  ## run all checks and tests
 	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare
 	$(MAKE) --no-print-directory --jobs 2 test-packages test-backends
 
+# Keeping every temporary directory would take 4 GB, and pytest lists them all to name the next one.
 test-packages:
-	$(IN_MEMORY) $(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
-		$(addprefix --ignore ,$(CHECKED))
+	$(IN_MEMORY) $(BIN)/python -m pytest tests --numprocesses $(TEST_PROCESSES) --dist loadfile --no-loadscope-reorder \
+		-o tmp_path_retention_policy=failed $(addprefix --ignore ,$(CHECKED))
 
-# These run at a lower priority, in the CPU time that the other tests leave idle.
 test-backends:
-	nice -n 5 $(MAKE) --no-print-directory suite
-	nice -n 5 $(MAKE) --no-print-directory suite BACKEND=http
-	nice -n 5 $(MAKE) --no-print-directory suite BACKEND=postgres
-	nice -n 5 $(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
-	nice -n 5 $(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
+	$(MAKE) --no-print-directory suite
+	$(MAKE) --no-print-directory suite BACKEND=http
+	$(MAKE) --no-print-directory suite BACKEND=postgres
+	$(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
+	$(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
 # Run serially, because apt-get takes a lock.
 system-programs:
@@ -86,7 +88,9 @@ agent-programs: .venv/agents/installed
 
 cloudflare: .venv/cloudflare/installed
 
-check: lint  ## lint, and test the docs and source conventions
+check: lint test-conventions  ## lint, and test the docs and source conventions
+
+test-conventions: .venv/dev
 	$(BIN)/python -m pytest $(CHECKED)
 
 lint: .venv/dev  ## check formatting, lint rules, types and import layers
@@ -105,7 +109,7 @@ docs: .venv/dev  ## regenerate the reference pages and generated source
 	$(BIN)/python -m docs.generate
 
 suite: .venv/dev $(if $(filter edge d1 http-d1,$(BACKEND)),cloudflare)  ## the conformance suite, on BACKEND=store, http, edge, postgres, http-postgres, d1, http-d1
-	BACKEND=$(BACKEND) $(BIN)/python -m pytest $(SUITE) --numprocesses $(SUITE_PROCESSES) --dist loadfile
+	BACKEND=$(BACKEND) $(BIN)/python -m pytest $(SUITE) -p no:schemathesis --numprocesses $(SUITE_PROCESSES) --dist loadfile
 
 edge: .venv/dev cloudflare  ## the tests of the service, through its Cloudflare Worker
 	$(BIN)/python -m pytest tests/service -p tests.system.cloudflare.through_edge -rx \
@@ -184,7 +188,7 @@ clean:  ## remove installed and generated files
 	touch $@
 
 # The adapters of Claude Code and Codex are installed as users get them, while npm installs the programs.
-.venv/agents/installed: tests/system/agents/package.json $(wildcard src/tessera/agent_programs/*.py) src/tessera/swarm/runners/npm_packages.py | .venv/dev
+.venv/agents/installed: tests/system/agents/package.json $(wildcard src/tessera/agent_programs/*.py) src/tessera/swarm/runners/npm_packages.py | .venv/base
 	@command -v npm > /dev/null || { echo "the tests with agent programs need npm: install node 20 or newer"; exit 1; }
 	mkdir -p $(@D) && cp $< $(@D)
 	XDG_DATA_HOME=$(CURDIR)/$(@D)/data $(BIN)/python -m tests.system.agents.adapters & adapters=$$!; \
