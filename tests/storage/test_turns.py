@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from tessera.models import Raw
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import Claim, Heartbeat, Submit
 from tessera.schedules.claim import claim
+from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import (
     CLAIMS_BESIDE_HEARTBEATS_MAX,
     SPLIT_VERBS_MIN,
@@ -141,7 +143,9 @@ def test_a_failing_callback_does_not_affect_others(
     assert caplog.text.count("could not deliver") == 2
 
 
-def test_a_slow_disk_does_not_stop_the_loop(tmp_path: Path, world: World) -> None:
+def test_a_slow_disk_does_not_stop_the_loop(
+    tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """On a slow disk, even a single operation is synced in the thread, so the loop keeps running."""
 
     async def scenario(engine: LoopEngine) -> None:
@@ -149,9 +153,12 @@ def test_a_slow_disk_does_not_stop_the_loop(tmp_path: Path, world: World) -> Non
         await asyncio.sleep(0)
         assert alone.done()
         engine.meter.sync_us = SPOT_SYNC_US_MAX + 1
+        disk_done = threading.Event()  # without it, the thread can finish before the loop's turn does
+        monkeypatch.setattr(wal, "fdatasync", lambda _: disk_done.wait(10))
         alone = engine.submit(enqueue, OWNER, SPEC)
         await asyncio.sleep(0)
         assert not alone.done()
+        disk_done.set()
         await alone
 
     run_scenario(tmp_path, world.runtime(), scenario)
