@@ -182,6 +182,7 @@ def test_a_commit_that_the_user_resets_during_the_check_stays_away(project: Proj
     before = project.git("rev-parse", "main")
     project.commit("secret", "A key.")
     project.run(*LAND, "--check", f"git -C {project.path} update-ref HEAD {before}")
+    project.user.record()
     assert project.files() == ["README", "a.txt"]
 
 
