@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import pty
 import select
@@ -16,8 +17,12 @@ from pathlib import Path
 
 import pytest
 
+from tessera.cli.monitoring.dashboard import ROWS_MAX
 from tessera.library import Tessera
+from tessera.queue.models import Lease
+from tessera.swarm import blockers
 from tessera.wake.terminal_screen import Display
+from tessera.worker import Context, Release, Worker
 from tests.cli.conftest import TIMEOUT_SECONDS
 from tests.service.running import serving
 
@@ -118,6 +123,35 @@ def test_a_pipe_gets_one_snapshot(cli, swarm: Tessera) -> None:
     assert "dead Fix the build: ImportError: no module named yaml 0 s claude-2 code bad" in lines
     assert "claude-1 Write the server 0 s 40% running tests 1.25 code good" in lines
     assert "code 1 0 0 1 0 1.25" in lines
+
+
+def test_blocked_tasks_share_a_row_and_hide_no_question(cli, swarm: Tessera) -> None:
+    """Tasks that one problem blocks are counted separately, and their question's schema is not shown."""
+    swarm.define_queue("landing")
+    for number in range(ROWS_MAX + 1):
+        swarm.enqueue(queue="landing", kind="k", brief={}, task_id=f"t{number:02}")
+
+    def block(lease: Lease, context: Context) -> Release:
+        kind = blockers.Kind.CHECKOUT if lease.task_id != "t00" else blockers.Kind.REMOTE
+        return blockers.report(context, blockers.Blocked(kind, f"fix the {kind}", 600), "cannot land", str)
+
+    worker = Worker("landing", swarm, name="lander")
+    worker.handles()(block)
+    for _ in range(ROWS_MAX + 1):
+        worker.run(once=True)
+    swarm.ask("good", swarm.task("good").fencing_token, "Which host?")
+
+    assert f"1 failed, {ROWS_MAX + 1} blocked, 2 to answer" in cli("top").stdout
+    problems = json.loads(cli("status", "--json").stdout)["attention"]
+    assert [(problem["type"], problem["summary"], problem["count"]) for problem in problems[:4]] == [
+        ("question", "Which port?", 1),
+        ("question", "Which host?", 1),
+        ("blocked", "cannot land: fix the remote", 1),
+        ("blocked", f"{ROWS_MAX} tasks: fix the checkout", ROWS_MAX),
+    ]
+    details = cli(*problems[2]["command"].split()[1:]).stdout
+    assert "fix the remote" in details
+    assert "schema" not in details
 
 
 def test_new_question_is_selected_automatically(store: Tessera, enqueue, url: str, start_top) -> None:

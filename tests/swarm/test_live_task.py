@@ -8,47 +8,48 @@ from typing import Any
 
 from tessera.queue.models import Lease
 from tessera.swarm.runners.live.activity import Activity
-from tessera.swarm.runners.live.task import STILL_LOOKS, LiveTask
+from tessera.swarm.runners.live.task import STABLE_POLLS, LiveTask
 from tessera.worker import Context, Worker
 from tests.swarm.project import Project
 
 
 class Session:
-    """Ends a turn with the next of these words for each wake that it takes."""
+    """A session that ends a turn with the next of `messages` for each wake that it accepts."""
 
     name = "claude-1"
+    program = "claude"
     conversation = "first"
     terminal = SimpleNamespace(is_running=True)
 
-    def __init__(self, scratch: Path, *last_words: str) -> None:
+    def __init__(self, scratch: Path, *messages: str) -> None:
         self.scratch = scratch
         self.activity = Activity(status="idle")
-        self.takes_wakes = True
-        self.told: list[str] = []
-        self._last_words = iter(last_words)
+        self.accepts_wakes = True
+        self.received: list[str] = []
+        self._messages = iter(messages)
 
-    def look(self, *, anew: bool = False) -> Activity:
+    def poll(self, *, search: bool = False) -> Activity:
         return self.activity
 
     async def wake(self, text: str) -> str | None:
-        if not self.takes_wakes:
+        if not self.accepts_wakes:
             return None
-        self.told.append(text)
-        wake = f"m_{len(self.told)}"
+        self.received.append(text)
+        wake = f"m_{len(self.received)}"
         self.activity.wakes.add(wake)
-        self.activity.last_words = next(self._last_words)
+        self.activity.final_message = next(self._messages)
         return wake
 
 
-def test_an_answer_whose_wake_fails(project: Project, tmp_path: Path) -> None:
-    """The question is not asked again, and the session gets the answer once it takes a wake."""
+def test_an_answer_is_delivered_after_a_failed_wake(project: Project, tmp_path: Path) -> None:
+    """The question is not asked again, and the session gets the answer once it accepts a wake."""
     session: Any = Session(tmp_path, "Which port?", "It listens.\nDONE")
-    settings: Any = SimpleNamespace(name="claude", say=lambda _: None)
+    settings: Any = SimpleNamespace(say=lambda _: None)
 
     async def watch(task: LiveTask) -> str | None:
-        for _ in range(2 * STILL_LOOKS):
-            if said := await task.last_words():
-                return said
+        for _ in range(2 * STABLE_POLLS):
+            if message := await task.poll():
+                return message
         return None
 
     async def work(lease: Lease, context: Context) -> str | None:
@@ -57,9 +58,9 @@ def test_an_answer_whose_wake_fails(project: Project, tmp_path: Path) -> None:
         await watch(task)
         (question,) = project.store.questions(open=True).questions
         project.store.answer(question.question_id, 8080)
-        session.takes_wakes = False
+        session.accepts_wakes = False
         await watch(task)
-        session.takes_wakes = True
+        session.accepts_wakes = True
         return await watch(task)
 
     project.task("a")
@@ -67,6 +68,6 @@ def test_an_answer_whose_wake_fails(project: Project, tmp_path: Path) -> None:
     worker.handles()(work)
     worker.run(once=True)
 
-    assert [one.answer for one in project.store.questions("a").questions] == [8080]
-    assert session.told[1:] == ["A person has answered: 8080"]
+    assert [question.answer for question in project.store.questions("a").questions] == [8080]
+    assert session.received[1:] == ["A person has answered: 8080"]
     assert project.outputs("a") == ["It listens."]

@@ -51,6 +51,11 @@ def validate_input(document: str, schema: str, where: str = "input") -> None:
         raise InvalidRequest(f"{where}{_path(error.instance_path)}: {error.message}"[:DETAIL_CHARS_MAX])
 
 
+def is_absent(schema: object) -> bool:
+    """Return True if a decoded schema is None or has only a `$comment`, which is not meant for users."""
+    return schema is None or (isinstance(schema, dict) and schema.keys() == {"$comment"})
+
+
 def template(schema: str | None) -> str:
     """Return a fill-in template for an answer that matches a schema.
 

@@ -1,4 +1,4 @@
-"""How an agent is reached whose name was given where that of a repository belongs."""
+"""Advice for a user who sends a wake to a swarm's agent instead of to a repository."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import parts
 
 
-def how_to_reach(name: str, folder: Path) -> str | None:
-    """What to do in place of a wake, if the swarm around that folder has an agent of that name."""
-    root = root_of(folder) or next(
-        (one for one in (folder, *folder.parents) if (one / swarm_file.FILE).exists()), None
+def how_to_reach(name: str, directory: Path) -> str | None:
+    """Return how to reach the agent with this name, or None if the swarm in `directory` has no such agent."""
+    root = root_of(directory) or next(
+        (path for path in (directory, *directory.parents) if (path / swarm_file.FILE).exists()), None
     )
     if root is None:
         return None
     agent = None
-    with suppress(InvalidRequest, OSError):  # live sessions also run without that file
+    with suppress(InvalidRequest, OSError):  # a live session can run without the file
         agent = dict(parts.named_agents(swarm_file.read(root / swarm_file.FILE))).get(name)
-    what = f"{name} is an agent of this swarm, and a wake goes to a repository."
+    reason = f"{name} is an agent of this swarm, but wakes are sent to repositories."
     if (agent is not None and agent.live) or any(entry.name == name for entry in listing.entries(root)):
-        return f"{what} To talk to it: tessera open {worktrees.name_of(name)}"
+        return f"{reason} To talk to it: tessera open {worktrees.name_of(name)}"
     if agent is None:
         return None
-    return f"""{what} It takes only tasks: tessera enqueue {agent.all_queues[0]} code '{{"do": "..."}}'"""
+    return f"""{reason} It takes only tasks: tessera enqueue {agent.all_queues[0]} code '{{"do": "..."}}'"""

@@ -21,6 +21,7 @@ from tessera.worker import Context, Release
 RETRY_SECONDS: Final = 5.0
 QUESTION_CHARS_MAX: Final = 2_000
 _TAG: Final = "blocked:"
+_ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."
 # Earlier releases identified these questions only by their text.
 _RELEASED_ENDING: Final = "Can you mend that? Then it lands by itself."
 _RELEASED_TARGET_FAILS: Final = "fails without the branch too"
@@ -52,7 +53,7 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     message = str(blocked)
     if len(message) > QUESTION_CHARS_MAX:
         message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"
-    text = f"{summary}\n{message}\nTessera keeps trying, and continues as soon as this is fixed."
+    text = f"{summary}\n{message}{_ENDING}"
     if not any(
         kind_of(asked) is blocked.kind and (asked.answered_at is None or asked.question == text)
         for asked in context.handover.questions
@@ -88,6 +89,14 @@ def open_questions(store: Tessera, queue: str) -> list[Question]:
         page = store.questions(queue=queue, open=True, limit=PAGE_MAX, after=page.next)
         found += page.questions
     return [question for question in found if kind_of(question) is not None]
+
+
+def description(question: Question) -> tuple[str, str]:
+    """Return the summary, which may be empty, and the message of a blocked task's question."""
+    if not question.question.endswith(_ENDING):
+        return "", question.question.removesuffix(_RELEASED_ENDING).strip()
+    summary, _, message = question.question.removesuffix(_ENDING).partition("\n")
+    return summary, message
 
 
 def kind_of(question: Question) -> Kind | None:

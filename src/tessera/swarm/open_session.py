@@ -1,6 +1,4 @@
-"""How a person sits down with an agent: at a live session's terminal, or in a copy of a task's
-conversation.
-"""
+"""`tessera open`: attach to a live session's terminal, or open a copy of a task's conversation."""
 
 from __future__ import annotations
 
@@ -9,83 +7,111 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from tessera.agent_programs import PROGRAMS
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.swarm.git import worktrees
-from tessera.swarm.git.repository import FOLDER, Repository, Worktree
+from tessera.core.worktree_owner import git_directory_of_owner
+from tessera.swarm.git import state_directory
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.live import listing
-from tessera.swarm.runners.live.terminal import outside_of_tmux
+from tessera.swarm.runners.live.terminal import TMUX_VARIABLES
+from tessera.swarm.workspace import agent_settings
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-# A copy, for the agent may be at work in the conversation itself, or go on with it at any moment.
-_COPIES: Final = {
-    "claude": ("claude", "--fork-session", "--resume"),
-    "codex": ("codex", "fork", "--cd", "."),
-    "opencode": ("opencode", "--fork", "--session"),
-}
-_SESSION_ID: Final = re.compile(r"\w[\w-]*")  # it comes from the store, where others write too
+_SESSION_ID: Final = re.compile(r"\w[\w-]*")  # it comes from the store, and must not be taken for an option
 
 
-def root_of(folder: Path) -> Path | None:
-    """The repository around a folder, if agents have worked on it."""
-    return next((one for one in (folder, *folder.parents) if (one / FOLDER / ".gitignore").exists()), None)
+def root_of(directory: Path) -> Path | None:
+    """Return the root of the checkout that contains a directory, or None if no agents have worked on it."""
+    directory = git_directory_of_owner(directory) or directory
+    candidates = (directory, *directory.parents)
+    for path in candidates:
+        if (path / CONTROL_DIRECTORY / ".gitignore").exists():
+            return path
+    if any((path / ".git").exists() for path in candidates):
+        with suppress(InvalidRequest, GitError):
+            checkout = Checkout(directory)
+            return checkout.root if state_directory.find(checkout) else None
+    return None
 
 
-def sit_down(store: Tessera, root: Path | None, name: str) -> None:
-    """Give this terminal to a live session or a task's agent, until the person leaves. Refuses with
-    `not_found` where there is none.
+def open_session(store: Tessera, root: Path | None, name: str) -> None:
+    """Hand this terminal to a live session or to a task's conversation, until the user leaves.
+
+    A conversation is opened as a copy, because its agent may be running or may resume at any time.
+
+    Raises:
+        NotFound: `name` is neither a live session nor a task that has a conversation in this repository.
+        InvalidRequest: The program is missing or fails, or there is no terminal.
     """
     if root is None:
         raise NotFound("no agents have worked here: run this in their repository")
     if (live := _live_session(store, root, name)) is not None:
-        code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root)
-        if code and not sys.stdin.isatty():  # else the session has ended under the person
+        code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root, {})
+        if code and not sys.stdin.isatty():  # in a terminal, it means that the session has exited
             raise InvalidRequest("a session can be opened only from a terminal")
         return
     saved = checkpoint.read(store.handover(name).checkpoint)
-    if saved is None or saved.program not in _COPIES or not _SESSION_ID.fullmatch(saved.session):
+    program = None if saved is None else PROGRAMS.get(saved.program)
+    if not (saved and program and program.fork_arguments and _SESSION_ID.fullmatch(saved.session)):
         raise NotFound(
-            f"{name} has no conversation to open: no agent has begun it, or a live session or a command did"
+            f"{name} has no conversation to open: it has not started, or a live session or a command ran it"
         )
-    if not Path(saved.worktree.path).resolve().is_relative_to(root / FOLDER):
-        raise NotFound(f"the conversation of {name} is in another repository, or on another machine")
-    with _files_of(saved.worktree, Repository(root)) as folder:
-        if code := _run([*_COPIES[saved.program], saved.session], folder):
-            raise InvalidRequest(f"{saved.program} has ended with exit code {code}")
+    repository = Repository(root, say=lambda line: sys.stderr.write(f"{line}\n"))
+    with _worktree_of(name, saved.worktree, repository) as worktree:
+        trust = agent_settings.trust_arguments(program.name, repository.checkout, worktree.path)
+        env = agent_settings.trust_environment(program.name, repository.checkout)
+        if code := _run([program.name, *program.fork_arguments, saved.session, *trust], worktree.path, env):
+            raise InvalidRequest(f"{program.name} exited with code {code}")
 
 
-def _run(command: list[str], folder: Path) -> int:
+def _run(command: list[str], directory: Path, extra: Mapping[str, str]) -> int:
+    """Run a program in the foreground of this terminal, and return its exit code."""
     if shutil.which(command[0]) is None:
         raise InvalidRequest(f"{command[0]} is not installed, or not in the PATH")
+    env = {name: value for name, value in os.environ.items() if name not in TMUX_VARIABLES}
     with suppress(KeyboardInterrupt):
-        return subprocess.call(command, cwd=folder, env=outside_of_tmux(os.environ))  # noqa: S603
+        return subprocess.call(command, cwd=directory, env={**env, "PWD": str(directory), **extra})  # noqa: S603
     return 0
 
 
 @contextmanager
-def _files_of(worktree: Worktree, repository: Repository) -> Iterator[Path]:
-    """The attempt's worktree. If it is gone, a new one with its branch: never the user's own folder."""
-    if Path(worktree.path).exists():
-        yield Path(worktree.path)
+def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> Iterator[Worktree]:
+    """Yield an attempt's worktree, or a temporary one with its branch. Never yield the user's checkout.
+
+    The recorded path may be outdated: earlier releases kept worktrees in the checkout.
+    """
+    path, worktrees = Path(attempt.path), repository.worktrees
+    worktree = worktrees.find(path.name)
+    if worktree is not None and worktrees.task_of(worktree) == task_id and not worktree.is_empty():
+        yield worktree
         return
-    own = worktrees.Worktrees(repository, lambda line: sys.stderr.write(f"{line}\n"))
-    folder = repository.folder(worktrees.FOLDER, f"opened.{os.getpid()}")
-    own.add(folder, worktree.branch if worktree.branch in repository.branches() else "HEAD", "--detach")
+    locations = (repository.clone.state, repository.root / CONTROL_DIRECTORY)
+    if not any(map(path.resolve().is_relative_to, locations)):
+        raise NotFound(f"the conversation of {task_id} is in another repository, or on another machine")
+    commit = repository.checkout.git.resolve(HEADS + attempt.branch) or repository.checkout.commit_of("HEAD")
+    repository.clone.import_commit(commit)
+    worktree = worktrees.add(f"opened.{os.getpid()}", commit)
     try:
-        yield folder
+        agent_settings.copy(repository, worktree)
+        yield worktree
     finally:
-        own.put_away(folder, "Work in an opened conversation")
+        worktrees.remove(worktree, "Work in an opened conversation", lambda: None)
 
 
 def _live_session(store: Tessera, root: Path, name: str) -> listing.Entry | None:
-    """The one of that name, or the one that holds that task."""
+    """Return the live session that has this name or holds this task. Raise `NotFound` for an unknown name."""
     entries = listing.entries(root)
     live = next((entry for entry in entries if entry.name == name), None)
     if live is None:
@@ -93,6 +119,6 @@ def _live_session(store: Tessera, root: Path, name: str) -> listing.Entry | None
             holder = store.task(name).worker
         except NotFound:
             names = ", ".join(entry.name for entry in entries) or "none"
-            raise NotFound(f"{name!r} is no task and no live session (running here: {names})") from None
+            raise NotFound(f"{name!r} is not a task or a live session (running here: {names})") from None
         live = next((entry for entry in entries if entry.worker == holder), None)
     return live

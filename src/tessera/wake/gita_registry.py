@@ -21,6 +21,7 @@ from pathlib import Path
 
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.text_decoding import NotText, decoded
+from tessera.core.worktree_owner import git_directory_of_owner
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
 from tessera.wake.limits import (
     REGISTRY_BYTES_MAX,
@@ -104,10 +105,11 @@ class Registry:
         return [Path(path) for path in self._paths.get(name, [])]
 
     def name_of(self, directory: Path) -> str | None:
-        """Return the name of the repository that contains a directory, or None."""
+        """Return the name of the repository that contains a directory or owns its worktree, or None."""
         self._refresh()
         by_path = {Path(path).resolve(): name for name, paths in self._paths.items() for path in paths}
         directory = directory.resolve()
+        directory = git_directory_of_owner(directory) or directory
         return next(
             (by_path[candidate] for candidate in (directory, *directory.parents) if candidate in by_path),
             None,

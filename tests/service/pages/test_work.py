@@ -278,13 +278,14 @@ def test_only_accessible_parked_tasks_can_be_answered(
     ui.get(f"/work/tasks/{elsewhere}", status=403)
 
 
+@pytest.mark.parametrize("schema", [None, {"$comment": "Any answer is valid."}], ids=["no-schema", "comment"])
 def test_a_non_blocking_question_can_be_answered(
-    service: RunningService, queue: str, ui_client: UiClientFactory
+    service: RunningService, queue: str, ui_client: UiClientFactory, schema: dict[str, str] | None
 ) -> None:
     """A non-blocking question is listed, can be answered once, and the answer reaches the worker's lease."""
     task_id, key = service.enqueue(queue), service.key(queues=[queue])
     service.call("POST", "/v1/tasks/claim", {"queue": queue, "worker": "curious"}, key=key)
-    body = {"task_id": task_id, "fencing_token": 1, "question": "Tabs or spaces?"}
+    body = {"task_id": task_id, "fencing_token": 1, "question": "Tabs or spaces?", "answer_schema": schema}
     question = service.call("POST", "/v1/questions", body, key=key).json["question_id"]
     path = f"/work/questions/{question}"
     assert "Tabs or spaces?" not in ui_client(key).get("/work").text

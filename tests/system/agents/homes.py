@@ -13,7 +13,6 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
-from typing import Any
 
 import psutil
 
@@ -175,7 +174,17 @@ trust_level = "trusted"
 
     def processes(self) -> list[psutil.Process]:
         """Return every process whose HOME is this directory."""
-        return [process for process in psutil.process_iter() if _home_of(process) == str(self.path)]
+        home = str(self.path)
+        return [process for process in psutil.process_iter() if _environment_of(process).get("HOME") == home]
+
+    def environments(self) -> list[dict[str, str]]:
+        """Return the environment of every process whose HOME is this directory."""
+        return [_environment_of(process) for process in self.processes()]
+
+    def worktrees(self) -> list[Path]:
+        """Return the worktrees of agents, without the one in which branches are checked."""
+        found = self.path.glob(".local/state/tessera/repositories/*/worktrees/*")
+        return [path for path in found if path.name != "landing"]
 
     def close(self) -> None:
         """Kill all remaining processes, including those that agents started, and remove the directory."""
@@ -196,14 +205,11 @@ trust_level = "trusted"
         shutil.rmtree(self.path, ignore_errors=True)
 
 
-def _home_of(process: psutil.Process) -> str | None:
+def _environment_of(process: psutil.Process) -> dict[str, str]:
     try:
-        if process.status() == psutil.STATUS_ZOMBIE:
-            return None
-        home: Any = process.environ().get("HOME")
+        return {} if process.status() == psutil.STATUS_ZOMBIE else process.environ()
     except (psutil.Error, OSError):
-        return None
-    return home
+        return {}
 
 
 def _kill(process: psutil.Process) -> None:

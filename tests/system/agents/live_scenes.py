@@ -21,6 +21,8 @@ from tests.system.agents.waiting import until
 from tests.system.agents.wake_scenes import COMMANDS, QUESTIONS
 
 LIMIT = {"type": "usage_limit_reached", "message": "You've hit your usage limit. Try again in 2 hours."}
+SETUP = "echo ${TESSERA_TASK_ID:-start} $TESSERA_PORT_0 >> setup.log"
+MODELS = {"claude": "chosen", "codex": "chosen", "opencode": "scripted/scripted"}
 
 
 class Swarm:
@@ -29,7 +31,11 @@ class Swarm:
     def __init__(self, home: Home, store: Tessera, program: str) -> None:
         self.home, self.store, self.program = home, store, program
         self.name = f"{program}-1"
-        self.folder = home.project / ".tessera" / "worktrees" / f"live.{self.name}"
+
+    @property
+    def worktree(self) -> Path:
+        """The session's worktree. Wait until it exists."""
+        return self.until(lambda: self.home.worktrees(), "the session's worktree")[0]
 
     def task(self, task_id: str, script: Script) -> None:
         """Enqueue a task that the model handles with `script`. Other prompts get the model's default
@@ -46,9 +52,9 @@ class Swarm:
     def write(self, name: str) -> Call:
         """Return the tool call with which this program writes a file."""
         return {
-            "claude": Call("Write", {"file_path": f"{self.folder}/{name}", "content": "fine\n"}),
+            "claude": Call("Write", {"file_path": f"{self.worktree}/{name}", "content": "fine\n"}),
             "codex": Call("exec_command", {"cmd": f"echo fine > {name}"}),
-            "opencode": Call("write", {"filePath": f"{self.folder}/{name}", "content": "fine\n"}),
+            "opencode": Call("write", {"filePath": f"{self.worktree}/{name}", "content": "fine\n"}),
         }[self.program]
 
     def until(self, condition: Callable[[], Any], what: str) -> Any:
@@ -82,7 +88,10 @@ class LiveScenes:
             cls.program, ".config/opencode/opencode.json"
         )
         try:
-            home.run("tessera", "init", "--agent", cls.program, "--count", "1", "--live")
+            home.run("tessera", "init", "--agent", cls.program, "--count", "1", "--live", "--setup", SETUP)
+            config = home.project / "swarm.toml"
+            model_line = f'[[agents]]\nmodel = "{MODELS[cls.program]}"\n'
+            config.write_text(config.read_text().replace("\n[[agents]]\n", f"\n{model_line}", 1))
             with tessera.open(str(home.project / "tessera.db")) as store:
                 store.define_queue("tasks", heartbeat_seconds=4, miss_limit=10)
                 running = home.start("tessera", "up")
@@ -92,7 +101,7 @@ class LiveScenes:
             assert [
                 process.cmdline() for process in home.processes() if "TESSERA_WORKTREE" in process.environ()
             ] == []
-            assert list(home.project.glob(".tessera/worktrees/*")) == []
+            assert home.worktrees() == []
             assert "tessera.cli" not in settings.read_text()
         finally:
             home.close()
@@ -102,7 +111,8 @@ class LiveScenes:
         """A session is woken with its task and can use Tessera's tools.
 
         A final message that does not finish the task becomes a question, and the answer wakes the session
-        again. The branch lands and the usage is recorded.
+        again. The branch lands and the usage is recorded. Setup runs at the start and for the task, with the
+        ports that the session has.
         """
 
         def script() -> Steps:
@@ -125,6 +135,17 @@ class LiveScenes:
         assert job.usage["output_tokens"] >= 4 * 5
         assert bool(job.cost_usd) == (swarm.program == "claude")
         assert Path(swarm.home.env["XDG_RUNTIME_DIR"], "tessera-wake", "wake.sock").exists()
+        assert swarm.home.model.turns[-1].document["model"] == MODELS[swarm.program].rpartition("/")[2]
+        (port,) = {
+            env["TESSERA_PORT_0"]
+            for env in swarm.home.environments()
+            if env.get("TMUX") and "TESSERA_WORKER" in env
+        }
+        assert (swarm.worktree / "setup.log").read_text() == f"start {port}\none {port}\n"
+
+        swarm.home.model.script = say("Understood.")
+        swarm.home.run("tessera", "wake", "send", "api", "-m", "A wake for the repository")
+        swarm.until(lambda: swarm.home.model.times_seen("A wake for the repository"), "the wake to arrive")
 
     def test_a_user_works_in_the_session(self, swarm: Swarm) -> None:
         """A user's uncommitted changes in the worktree hold back tasks.
@@ -139,13 +160,13 @@ class LiveScenes:
         screen = Terminal(swarm.home)
         screen.enter("tessera top")
         screen.until("a live session without a task")
-        (swarm.folder / "mine.txt").touch()
+        (swarm.worktree / "mine.txt").touch()
         swarm.task("two", script)
-        screen.until("commit or undo the changes in its folder")
+        screen.until("commit or undo the changes in its worktree")
         assert swarm.store.task("two").attempts == 0
-        (swarm.folder / "mine.txt").unlink()
+        (swarm.worktree / "mine.txt").unlink()
 
-        screen.until("it waits for an answer at its terminal")
+        screen.until("it is waiting for an answer in its terminal")
         screen.press("PageUp", "o")
         screen.until(f"(?s){QUESTIONS[swarm.program]}.*F12")
         screen.press("Enter")
@@ -164,7 +185,7 @@ class LiveScenes:
             yield from long_turn(end)()
 
         swarm.task("three", script)
-        swarm.until((swarm.folder / "half.txt").exists, "the session to be at work")
+        swarm.until((swarm.worktree / "half.txt").exists, "the session to be at work")
         running = [process for process in swarm.home.processes() if process.name().startswith(swarm.program)]
         assert running
         swarm.store.cancel("three", "Not wanted.")

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 import tessera
-from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.checkout import Checkout
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps
@@ -43,7 +43,7 @@ def test_an_endless_turn_stops_at_the_budget(
         yield step
         yield Say("Finished.")
 
-    Repository(home.project, begin=True)
+    Checkout(home.project, create_first_commit=True)
     work = (
         "tessera",
         "work",

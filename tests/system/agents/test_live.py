@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from tessera.swarm.runners.live.task import LOOK_SECONDS, STILL_LOOKS
+from tessera.swarm.runners.live.task import POLL_SECONDS, STABLE_POLLS
 from tests.system.agents.live_scenes import LiveScenes, Swarm
 from tests.system.agents.scripts import say
 from tests.system.agents.terminals import Terminal
@@ -52,7 +52,7 @@ class TestCodex(LiveScenes):
         screen.until("Use current Git worktree")
         screen.enter("")
         screen.wait(lambda: "Which one" not in screen.screen(), "a new conversation")
-        time.sleep(2 * STILL_LOOKS * LOOK_SECONDS)
+        time.sleep(2 * STABLE_POLLS * POLL_SECONDS)
         assert swarm.question().question_id == question.question_id
         swarm.store.answer(question.question_id, "Go on")
         assert "first message" in swarm.question().question

@@ -13,7 +13,7 @@ from subprocess import TimeoutExpired
 import psutil
 
 import tessera
-from tessera.swarm.git.repository import Repository
+from tests.system.agents import project_settings
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Script, Steps
@@ -107,9 +107,12 @@ def test_ten_tasks_become_ten_branches(home: Home, model: Model) -> None:
 
 
 def test_claude_as_a_plain_command(home: Home, model: Model) -> None:
-    """The guide's example works, although Claude Code refuses to write to directories with certain names."""
+    """The guide's example works, although Claude Code refuses to write to directories with certain names.
+
+    The project's settings apply too.
+    """
     model.script_for = script_for
-    Repository(home.project, begin=True)
+    project_settings.add(home)
     with tessera.open(str(home.project / "tessera.db")) as store:
         store.define_queue("plain")
         task_id = store.enqueue(queue="plain", kind="code", brief={"do": "Write plain.txt"})
@@ -117,3 +120,4 @@ def test_claude_as_a_plain_command(home: Home, model: Model) -> None:
         home.run(*work, "claude", "-p", "--permission-mode", "acceptEdits", "--output-format", "json")
         assert store.costs("plain").tokens > 0
         assert store.results(task_id)[0].output["files"] == ["plain.txt"]
+    assert project_settings.markers(home) == project_settings.EXPECTED["claude"]

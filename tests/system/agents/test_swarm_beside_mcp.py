@@ -1,4 +1,4 @@
-"""A swarm whose agent program already has a service configured by `tessera mcp install`."""
+"""A swarm whose agent program already has project settings, and a service from `tessera mcp install`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import pytest
 
 import tessera
 from tessera.testing import serving
+from tests.system.agents import project_settings
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps, say
@@ -25,20 +26,27 @@ def own_home() -> Iterator[Home]:
     model.close()
 
 
-def notes() -> Steps:
-    yield Call("note", {"task_id": "one", "text": "With its own tools."})
-    yield Say("DONE")
+@pytest.mark.parametrize("agent", ["claude --live", "codex --live", "claude", "codex"])
+def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_path: Path, agent: str) -> None:
+    """The installed MCP entry does not replace the task's tools or cause an error or a prompt.
 
+    The trust and the settings of the checkout apply in the worktree, and no new trust is recorded.
+    """
+    home, program = own_home, agent.split()[0]
+    calls = project_settings.ALLOWED_CALLS if program == "claude" else []
 
-@pytest.mark.parametrize("agent", ["claude --live", "codex --live", "codex"])
-def test_an_agent_has_the_tools_of_its_task(own_home: Home, tmp_path: Path, agent: str) -> None:
-    """The installed MCP entry does not replace the task's tools or cause an error or a prompt."""
-    home = own_home
+    def notes() -> Steps:
+        yield Call("note", {"task_id": "one", "text": "With its own tools."})
+        for call in calls:
+            yield call
+        yield Say("DONE")
+
+    project_settings.add(home)
     home.model.script_for = lambda request: (
         notes if "# Your task" in "".join(request.prompts) else say("Ready.")
     )
     with serving(tmp_path / "other.db") as other, tessera.open(str(home.project / "tessera.db")) as store:
-        home.run("tessera", "mcp", "install", agent.split()[0], "--store", other.url, "--yes")
+        home.run("tessera", "mcp", "install", program, "--store", other.url, "--yes")
         home.run("tessera", "init", "--count", "1", "--agent", *agent.split())
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={}, task_id="one")
@@ -46,3 +54,8 @@ def test_an_agent_has_the_tools_of_its_task(own_home: Home, tmp_path: Path, agen
         home.run("tessera", "up", "--drain")
 
         assert [note.text for note in store.handover("one").notes] == ["With its own tools."]
+        assert store.results("one")[0].output.get("files", []) == (
+            ["local.txt", "shared.txt"] if calls else []
+        )
+    assert project_settings.markers(home) == project_settings.EXPECTED[program]
+    assert project_settings.trusted_directories(home) == {str(home.project)}

@@ -9,7 +9,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.canonical_json import json_text
 from tessera.core.safe_text import visible
-from tessera.queue.input_schema import template
+from tessera.queue.input_schema import is_absent, template
 
 
 @view
@@ -35,7 +35,7 @@ def _question(answer: models.Question) -> Renderable:
         "answered": _by(answer.answered_by, answer.answered_at),
         "asked": _by(answer.asked_by, answer.asked_at),
         "task": answer.task_id,
-        "schema": None if answer.answer_schema is None else text_layout.pretty(answer.answer_schema),
+        "schema": None if is_absent(answer.answer_schema) else text_layout.pretty(answer.answer_schema),
         "next": None if answer.answered_at else answer_command(answer),
     }
     return text_layout.Facts(answer.question_id, facts, "")

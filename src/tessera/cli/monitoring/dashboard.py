@@ -16,8 +16,9 @@ from tessera.cli.handover.views import answer_command
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.swarm.git.repository import FOLDER
-from tessera.swarm.runners import agent_limits
+from tessera.swarm import blockers
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY
+from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
 
@@ -34,7 +35,7 @@ _TEXT_CHARS: Final = 200
 class Problem(Struct, frozen=True):
     """A problem that needs the user's attention, and the command to run for it."""
 
-    type: str  # question, dead, stalled, paused, session or killed
+    type: str  # question, blocked, dead, stalled, paused, session or killed
     summary: str
     command: str
     queue: str | None = None
@@ -109,7 +110,7 @@ def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
     counts, queues = store.counts(), store.queues()
     now_us = instant_us(counts.as_of)
     costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
-    questions = store.questions(open=True, limit=ROWS_MAX)
+    questions, blocked, has_more = _open_questions(store)
     failures, workers = store.failures(), store.workers()
     stalled = {name: health for name, health in store.health().queues.items() if health.stalled}
     paused = frozenset(queue.name for queue in queues if queue.paused)
@@ -120,13 +121,14 @@ def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
 
     problems = [
         *_killed(root),
-        *_questions(questions, now_us),
+        *_questions(questions[:ROWS_MAX], now_us),
+        *islice(_blocked(blocked, now_us), ROWS_MAX),
         *_sessions(idle, waiting=True),
         *islice(_failures(store, failures, now_us), ROWS_MAX),
         *islice(_stalled(stalled), ROWS_MAX),
     ]
     running = [*islice(_running(store, workers, now_us), ROWS_MAX), *_sessions(idle, waiting=False)]
-    if agent_limits.QUEUE in totals:
+    if approvals.QUEUE in totals:
         running += _paused_accounts(store, now_us)
     attention = [row.problem for row in problems if row.problem] + [
         Problem("paused", f"queue {name} is paused", f"tessera unpause {name}", name)
@@ -140,7 +142,8 @@ def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
         time=time,
         headline=f"{sum(each.leased for each in totals.values())} running, "
         f"{sum(each.ready for each in totals.values())} ready, {unresolved.total()} failed, "
-        f"{len(questions.questions)}{'+' if questions.next else ''} to answer, "
+        f"{f'{len(blocked)} blocked, ' if blocked else ''}"
+        f"{len(questions)}{'+' if has_more else ''} to answer, "
         f"{costs.total_usd:.2f} USD in 24 h, {time}",
         sections=(
             Section("Needs attention", ("", "what", "age", "worker", "queue"), problems, "Nothing."),
@@ -167,13 +170,45 @@ def _without_suffix(row: Row, suffix: str) -> Row:
 
 
 def _killed(root: Path | None) -> Iterator[Row]:
-    if root is not None and supervisor.was_killed(root / FOLDER / supervisor.LOCK):
+    if root is not None and supervisor.was_killed(root / CONTROL_DIRECTORY / supervisor.LOCK):
         problem = Problem("killed", "`tessera up` was killed: run it again", "tessera up")
         yield Row("killed", ("dead", problem.summary, "", "", ""), problem=problem)
 
 
-def _questions(page: models.Questions, now_us: int) -> Iterator[Row]:
-    for asked in page.questions:
+def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.Question], bool]:
+    """Return the questions to answer, the questions of blocked tasks, and True if there are more."""
+    page = store.questions(open=True, limit=ROWS_MAX)
+    if page.next is not None and any(map(blockers.kind_of, page.questions)):
+        page = store.questions(open=True, limit=PAGE_MAX)  # one problem can block many tasks
+    ordinary = [question for question in page.questions if blockers.kind_of(question) is None]
+    return ordinary, list(filter(blockers.kind_of, page.questions)), page.next is not None
+
+
+def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
+    """Yield one row for each kind of problem that blocks tasks in a queue.
+
+    Tasks resume by themselves, so the row offers an answer only where it has an effect.
+    """
+    groups: dict[tuple[str, blockers.Kind | None], list[models.Question]] = {}
+    for question in questions:
+        groups.setdefault((question.queue, blockers.kind_of(question)), []).append(question)
+    for (queue, kind), (first, *others) in groups.items():
+        summary, message = blockers.description(first)
+        subject = f"{len(others) + 1} tasks" if others else summary
+        text = _short(f"{subject}: {message}" if subject else message)
+        command = f"tessera questions show {first.question_id}"
+        yield Row(
+            f"blocked {queue} {kind}",
+            ("blocked", text, _age(first.asked_at, now_us), first.asked_by or "", queue),
+            queue,
+            first.task_id,
+            question_id=first.question_id if kind is blockers.Kind.TARGET_FAILS else "",
+            problem=Problem("blocked", text, command, queue, first.task_id, len(others) + 1),
+        )
+
+
+def _questions(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
+    for asked in questions:
         text, queue, task_id = _short(asked.question), asked.queue, asked.task_id
         cells = ("asks", text, _age(asked.asked_at, now_us), asked.asked_by or "", queue)
         problem = Problem("question", text, answer_command(asked), queue, task_id)
@@ -233,7 +268,7 @@ def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Row]:
 
 
 def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
-    for account, until_us in agent_limits.account_pauses(store).items():
+    for account, until_us in accounts.account_pauses(store).items():
         if until_us > now_us:
             text = f"at its account's limit until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"
             yield Row(f"account {account}", (account, text, "", "", "", ""))
@@ -274,7 +309,7 @@ def _queues(
     cost = {each.name: each.cost_usd for each in costs.queues}
     backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}
     rows = []
-    for name in sorted(totals, key=lambda name: (name == agent_limits.QUEUE, -backlog[name], name)):
+    for name in sorted(totals, key=lambda name: (name == approvals.QUEUE, -backlog[name], name)):
         counts = totals[name]
         numbers = map(str, (counts.leased, counts.ready, counts.waiting, counts.dead, counts.done))
         state = "paused" if name in paused else "stalled" if name in stalled else ""

@@ -25,8 +25,8 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.safe_text import shortened, visible
 from tessera.library import Tessera
-from tessera.swarm.open_session import sit_down
-from tessera.swarm.runners import agent_limits
+from tessera.swarm.open_session import open_session
+from tessera.swarm.runners.agent_limits import approvals
 from tessera.triage.full_pages import full_page
 
 REFRESH_US: Final = 2 * SECOND_US  # between refreshes
@@ -86,7 +86,7 @@ class LiveView:
                 if key == "a" and self._row.question_id:
                     return self._answer
                 if key == "o" and self._session:
-                    return partial(sit_down, self._store, self._root, self._session)
+                    return partial(open_session, self._store, self._root, self._session)
                 if key:
                     self._message = ""
                     self._handle_key(key)
@@ -108,7 +108,7 @@ class LiveView:
         user might expect that to stop the agents, but it would only stop the questions.
         """
         queue = self._row.queue
-        return queue in self._dashboard.paused or queue not in ("", agent_limits.QUEUE)
+        return queue in self._dashboard.paused or queue not in ("", approvals.QUEUE)
 
     def _refresh(self) -> None:
         began_us = self._elapsed_us()

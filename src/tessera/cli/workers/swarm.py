@@ -180,6 +180,6 @@ def open(store: Tessera, name: str) -> None:
       tessera open claude-1
       tessera open do-3f9c2a61b07e
     """
-    from tessera.swarm.open_session import root_of, sit_down
+    from tessera.swarm.open_session import open_session, root_of
 
-    sit_down(store, root_of(Path.cwd()), name)
+    open_session(store, root_of(Path.cwd()), name)

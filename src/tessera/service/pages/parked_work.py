@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import Final
 
 from msgspec import Raw
-from msgspec.json import encode
+from msgspec.json import decode, encode
 
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest
-from tessera.queue import dashboard_queries
+from tessera.queue import dashboard_queries, input_schema
 from tessera.queue.models import Resume, TaskRef
 from tessera.service.pages import schema_form
 from tessera.service.pages.attention import PARKED
@@ -22,7 +21,6 @@ from tessera.service.responses import Response
 
 _PARKED_TASK = Guarded(dashboard_queries.parked_task, None)
 _MODES = ("fields", "text", "json")
-NULL: Final = b"null"
 
 
 class Work(Handlers):
@@ -94,7 +92,7 @@ class Work(Handlers):
         question = await self._load_question(request)
         fields = _fields_of(question)
         if mode not in _MODES or (mode == "fields" and fields is None):
-            mode = "fields" if fields else "text" if bytes(question.answer_schema) == NULL else "json"
+            mode = "fields" if fields else "text" if _schema_of(question) is None else "json"
         return await self._attention.page(
             request,
             "question.html",
@@ -148,9 +146,14 @@ def _answer_json(request: PageRequest, mode: str, fields: list[schema_form.Field
     return schema_form.input_of(fields, request.form)
 
 
-def _fields_of(question: models.Question) -> list[schema_form.Field] | None:
+def _schema_of(question: models.Question) -> str | None:
     schema = bytes(question.answer_schema)
-    return None if schema == NULL else schema_form.fields_of(schema.decode())
+    return None if input_schema.is_absent(decode(schema)) else schema.decode()
+
+
+def _fields_of(question: models.Question) -> list[schema_form.Field] | None:
+    schema = _schema_of(question)
+    return None if schema is None else schema_form.fields_of(schema)
 
 
 def _fields(found: dashboard_queries.ParkedTask) -> list[schema_form.Field] | None:

@@ -17,10 +17,10 @@ from typing import Final
 from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
 from tessera.core.runtime import real_runtime
+from tessera.core.worktree_owner import OWNER_FILE, REPOSITORIES
 from tessera.swarm.git.checkout import Checkout
 
 _POINTER: Final = "tessera/state"  # in the checkout's git directory
-_OWNER: Final = "checkout"  # in the state directory
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
 
@@ -36,8 +36,8 @@ def find(checkout: Checkout) -> Path | None:
     name = _read(checkout.git_dir / _POINTER)
     if not name or _UNSAFE.search(name):
         return None
-    directory = state_home() / "repositories" / name
-    owner = Path(_read(directory / _OWNER) or checkout.git_dir)
+    directory = state_home() / REPOSITORIES / name
+    owner = Path(_read(directory / OWNER_FILE) or checkout.git_dir)
     is_copy = owner != checkout.git_dir and _read(owner / _POINTER) == name
     return directory if directory.is_dir() and not is_copy else None
 
@@ -50,11 +50,11 @@ def ensure(checkout: Checkout) -> Path:
         directory = find(checkout)
         if directory is None:
             name = f"{_UNSAFE.sub('-', checkout.root.name)[:32]}-{real_runtime().new_id('')[-8:].lower()}"
-            directory = state_home() / "repositories" / name
+            directory = state_home() / REPOSITORIES / name
             directory.mkdir(mode=0o700, parents=True)
             _write(pointer, name)
-        if _read(directory / _OWNER) != str(checkout.git_dir):
-            _write(directory / _OWNER, str(checkout.git_dir))
+        if _read(directory / OWNER_FILE) != str(checkout.git_dir):
+            _write(directory / OWNER_FILE, str(checkout.git_dir))
     return directory
 
 

@@ -160,7 +160,7 @@ class TaskHandler(ABC):
             keep = can_continue and not context.lost and saved.finished is None
             raise
         finally:
-            if not keep:
+            if not keep or self._shared_worktree() is not None:
                 await asyncio.to_thread(
                     self._leave, worktree, saved.worktree, f"Unfinished: {_title(context)}"
                 )

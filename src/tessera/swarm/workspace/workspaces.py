@@ -17,7 +17,8 @@ from tessera.swarm.config import Workspace
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.workspace import caches, included_files, ports, strays
+from tessera.swarm.git.worktrees import CHECK_WORKTREE
+from tessera.swarm.workspace import agent_settings, caches, included_files, ports, strays
 from tessera.swarm.workspace.launcher import NO_VARIABLES, CommandResult, Launcher, never
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
@@ -113,6 +114,8 @@ class Workspaces:
         record = _Preparation(strays.owner(), {name: env[name] for name in _RECORDED if name in env})
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
         included_files.copy(repository.checkout, worktree, settings.copy)
+        if worktree.name != CHECK_WORKTREE:
+            agent_settings.copy(repository, worktree)
         if settings.setup is not None:
             with worktree.generating():
                 _write(worktree, record)

@@ -1,4 +1,4 @@
-"""Live sessions: agent programs in terminals that a person can sit down at, which take tasks when idle.
+"""Live sessions: interactive agent programs in tmux, which take tasks when idle. Users can attach to them.
 
 Why: docs/decisions/swarm.md#a-live-session-is-woken-with-its-task
 """

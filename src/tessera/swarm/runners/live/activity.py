@@ -1,4 +1,4 @@
-"""What a live session has done, by its program's own record, and what the module of each program offers."""
+"""The state of a live session, and the interface that each agent program's module implements."""
 
 from __future__ import annotations
 
@@ -10,78 +10,82 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.runners.live.terminal import Terminal
 from tessera.wake.message_text import mentioned
 from tessera.wake.sessions.session import Session, Status
 
 GREETING: Final = (
-    "I have started this session with Tessera. It sends you my tasks, as messages that begin with the words"
-    " Tessera wake in brackets. Work on each as it says."
+    "I started this session with Tessera. It sends you my tasks as messages that begin with the words"
+    " Tessera wake in brackets. Follow the instructions in each of them."
 )
 
 
 @dataclass
 class Activity:
-    """A session's state. The sums only grow, also when a person begins a new conversation in it."""
+    """A session's state. Tokens and cost accumulate, even when the user starts a new conversation."""
 
     status: Status = "unknown"
-    wakes: set[str] = field(default_factory=set)  # that the model was given
-    last_words: str = ""  # since the last prompt and the last tool
-    error: str = ""  # that has ended the last turn, or holds it up
-    doing: str = ""  # the last tool
+    wakes: set[str] = field(default_factory=set)  # the ids of the wakes that reached the model
+    final_message: str = ""  # the model's text since the last prompt or tool call
+    error: str = ""  # the error that ended or is delaying the last turn
+    last_tool: str = ""
     model: str = ""
     tokens: Counter[str] = field(default_factory=Counter)
     usd: float | None = None
 
-    def prompted(self, text: str) -> None:
-        """A person or a wake has said something."""
+    def record_prompt(self, text: str) -> None:
+        """Record a message from the user or from a wake."""
         self.wakes.update(mentioned(text))
-        self.last_words = self.error = ""
+        self.final_message = self.error = ""
 
-    def called(self, tool: str, given: Any) -> None:
-        """The agent uses a tool. Its first text, such as a command or a file, says most."""
-        texts = given.values() if isinstance(given, dict) else [given]
-        self.doing = " ".join([tool, *[text for text in texts if isinstance(text, str)][:1]])
-        self.last_words = self.error = ""
+    def record_tool_call(self, tool: str, arguments: Any) -> None:
+        """Record a tool call by its name and first string argument, which is usually a command or a path."""
+        texts = arguments.values() if isinstance(arguments, dict) else [arguments]
+        self.last_tool = " ".join([tool, *[text for text in texts if isinstance(text, str)][:1]])
+        self.final_message = self.error = ""
 
 
 @dataclass(frozen=True)
-class Setup:
-    """What a session gets for as long as it runs. Nothing of it goes into the user's settings."""
+class LaunchOptions:
+    """The options of a session's program. None of them is written to the user's settings."""
 
+    checkout: Checkout
     scratch: Path
     worktree: Path
+    caches: Sequence[str]  # directories outside the worktree that builds write to
     tools: Sequence[str]  # the command of the MCP server
     tools_env: Mapping[str, str]
     allow: Sequence[str]
     mode: str | None
+    model: str | None
 
 
 class LiveProgram(Protocol):
     """One run of an agent program in a terminal."""
 
-    def __init__(self, setup: Setup) -> None: ...
+    def __init__(self, options: LaunchOptions) -> None: ...
 
     def command(self) -> tuple[list[str], dict[str, str]]:
-        """How it is started, and what it needs in its environment."""
+        """Return the program's command line and its additional environment variables."""
         ...
 
     def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
-        """Add to the activity what has happened since the last time."""
+        """Update `activity` with what has happened since the previous call."""
         ...
 
 
-class NewLines:
-    """Reads files of JSON lines as they grow."""
+class JsonLinesTail:
+    """Reads JSON Lines files incrementally."""
 
     def __init__(self) -> None:
-        self._read: dict[Path, int] = {}
+        self._offsets: dict[Path, int] = {}
 
-    def of(self, path: Path) -> Iterator[Any]:
-        """The whole lines that were not read before."""
+    def read(self, path: Path) -> Iterator[Any]:
+        """Yield the complete lines that were added since the previous call."""
         with suppress(FileNotFoundError), path.open("rb") as file:
-            file.seek(self._read.get(path, 0))
+            file.seek(self._offsets.get(path, 0))
             while (line := file.readline()).endswith(b"\n"):
-                self._read[path] = file.tell()
+                self._offsets[path] = file.tell()
                 with suppress(ValueError):
                     yield json.loads(line)

@@ -1,4 +1,4 @@
-"""Claude Code as a live session. Its transcript tells what it does, and its status line what that costs."""
+"""Claude Code as a live session. Activity comes from its transcript, and cost from its status line."""
 
 from __future__ import annotations
 
@@ -10,37 +10,39 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from tessera.agent_programs.claude import CLAUDE
 from tessera.swarm.runners.live import claude_hook
-from tessera.swarm.runners.live.activity import GREETING, Activity, NewLines, Setup
+from tessera.swarm.runners.live.activity import GREETING, Activity, JsonLinesTail, LaunchOptions
 from tessera.swarm.runners.live.terminal import Terminal
 from tessera.swarm.runners.permissions import TOOL_SERVER
+from tessera.swarm.workspace import agent_settings
 from tessera.triage.costs import TOKENS
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
 
 
 class Claude:
-    """One run of it."""
+    """One run of Claude Code."""
 
-    def __init__(self, setup: Setup) -> None:
-        self._setup = setup
-        self._status_line = setup.scratch / "status-line.json"
+    def __init__(self, options: LaunchOptions) -> None:
+        self._options = options
+        self._status_line = options.scratch / "status-line.json"
         self._status_line.unlink(missing_ok=True)
-        self._lines = NewLines()
-        self._counted: dict[str, Counter[str]] = {}  # by message: it has a line for each of its parts
+        self._lines = JsonLinesTail()
+        self._counted: dict[str, Counter[str]] = {}  # by message id, since a message spans several lines
         self._usd = 0.0
 
     def command(self) -> tuple[list[str], dict[str, str]]:
-        """With the tools, and a hook that allows what the rules allow."""
-        setup = self._setup
-        hook = [sys.executable, "-P", "-m", claude_hook.__name__, str(setup.worktree), *setup.allow]
+        """Return a command with Tessera's tools and a hook that applies the `allow` rules."""
+        options = self._options
+        hook = [sys.executable, "-P", "-m", claude_hook.__name__, str(options.worktree), *options.allow]
         settings = {
             "hooks": {"PermissionRequest": [{"hooks": [{"type": "command", "command": shlex.join(hook)}]}]},
             "statusLine": {"type": "command", "command": f"cat > {shlex.quote(str(self._status_line))}"},
-            "disabledMcpjsonServers": ["tessera"],  # of `tessera mcp install`: it would stop to ask about it
+            "disabledMcpjsonServers": ["tessera"],  # added by `tessera mcp install`; it would cause a prompt
         }
-        server = {"command": setup.tools[0], "args": setup.tools[1:], "env": setup.tools_env}
-        tools = setup.scratch / "tools.json"
+        server = {"command": options.tools[0], "args": options.tools[1:], "env": options.tools_env}
+        tools = options.scratch / "tools.json"
         tools.write_text(json.dumps({"mcpServers": {TOOL_SERVER: server}}))
         return [
             "claude",
@@ -49,23 +51,26 @@ class Claude:
             "--mcp-config",
             str(tools),
             "--permission-mode",
-            setup.mode or "default",
+            options.mode or "default",
             "--append-system-prompt",
             GREETING,
-        ], {}
+            *CLAUDE.model_arguments(options.model),
+        ], agent_settings.trust_environment(CLAUDE.name, options.checkout)
 
     def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
-        """The transcripts of agents that it has started count for tokens alone."""
-        now = next((one for one in claude.find([Path(session.home)]) if one.pid == session.pid), None)
-        activity.status = "unknown" if now is None else now.status
-        for path in claude.transcripts(now or session):
-            for line in self._lines.of(path):
-                _follow(line, activity)
+        """Read the new transcript lines. Those of subagents contribute only their token counts."""
+        current = next(
+            (found for found in claude.find([Path(session.home)]) if found.pid == session.pid), None
+        )
+        activity.status = "unknown" if current is None else current.status
+        for path in claude.transcripts(current or session):
+            for line in self._lines.read(path):
+                _apply(line, activity)
                 self._count(line, activity)
-            for other in path.with_suffix("").glob("subagents/*.jsonl"):
-                for line in self._lines.of(other):
+            for subagent in path.with_suffix("").glob("subagents/*.jsonl"):
+                for line in self._lines.read(subagent):
                     self._count(line, activity)
-        with suppress(OSError, ValueError, LookupError, TypeError):  # it is being written
+        with suppress(OSError, ValueError, LookupError, TypeError):  # the file is incomplete
             usd = json.loads(self._status_line.read_bytes())["cost"]["total_cost_usd"]
             activity.usd = (activity.usd or 0) + (usd - self._usd if usd >= self._usd else usd)
             self._usd = usd
@@ -78,10 +83,10 @@ class Claude:
                 self._counted[message] = tokens
 
 
-def _follow(line: Any, activity: Activity) -> None:
+def _apply(line: Any, activity: Activity) -> None:
     match line:
         case {"type": "user", "message": {"content": content}}:
-            activity.prompted(str(content))
+            activity.record_prompt(str(content))
         case {"type": "assistant", "isApiErrorMessage": True, "message": {"content": [{"text": str(text)}]}}:
             activity.error = text
         case {"type": "assistant", "message": {"model": str(model), "content": list(parts)}}:
@@ -89,6 +94,6 @@ def _follow(line: Any, activity: Activity) -> None:
             for part in parts:
                 match part:
                     case {"type": "text", "text": str(text)}:
-                        activity.last_words, activity.error = text, ""
-                    case {"type": "tool_use", "name": str(name), "input": given}:
-                        activity.called(name, given)
+                        activity.final_message, activity.error = text, ""
+                    case {"type": "tool_use", "name": str(name), "input": arguments}:
+                        activity.record_tool_call(name, arguments)

@@ -1,4 +1,4 @@
-"""Codex as a live session. Its transcript tells what it does, and its terminal's title when it asks."""
+"""Codex as a live session. Activity comes from its transcript, and its terminal title shows a prompt."""
 
 from __future__ import annotations
 
@@ -8,74 +8,84 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from tessera.swarm.runners.live.activity import GREETING, Activity, NewLines, Setup
+from tessera.agent_programs.codex import CODEX
+from tessera.swarm.runners.live.activity import GREETING, Activity, JsonLinesTail, LaunchOptions
 from tessera.swarm.runners.live.terminal import Terminal
 from tessera.swarm.runners.permissions import TOOL_SERVER
+from tessera.swarm.workspace import agent_settings
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session, Status
 
-_ASKS: Final = "Action Required"
+_DEFAULT_SANDBOX: Final = "workspace-write"
+_PROMPT_TITLE: Final = "Action Required"
 
 
 class Codex:
-    """One run of it. It runs its turns itself: Codex's server would outlive the session."""
+    """One run of Codex. It runs without its daemon, which would outlive the session."""
 
-    def __init__(self, setup: Setup) -> None:
-        self._setup = setup
-        self._lines = NewLines()
+    def __init__(self, options: LaunchOptions) -> None:
+        self._options = options
+        self._lines = JsonLinesTail()
         self._status: Status = "unknown"
         self._paths: dict[str, Path | None] = {}  # by conversation
         self._counted: dict[str, Counter[str]] = {}
 
     def command(self) -> tuple[list[str], dict[str, str]]:
-        """With the tools, and a first message: before one it takes no wakes."""
-        setup = self._setup
+        """Return a command with Tessera's tools and a first message, without which Codex accepts no wake."""
+        options = self._options
         server = {
-            "command": setup.tools[0],
-            "args": setup.tools[1:],
-            "env_vars": list(setup.tools_env),
+            "command": options.tools[0],
+            "args": options.tools[1:],
+            "env_vars": list(options.tools_env),
             "default_tools_approval_mode": "approve",
         }
         table = ", ".join(
             f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in server.items()
         )
+        sandbox = options.mode or _DEFAULT_SANDBOX
+        writable = options.caches if sandbox == _DEFAULT_SANDBOX else ()
         return [
             "codex",
             "--no-daemon",
             "--sandbox",
-            setup.mode or "workspace-write",
+            sandbox,
+            *(f"--add-dir={directory}" for directory in writable),
             "--config",
             f"mcp_servers.{TOOL_SERVER}={{{table}}}",
+            *CODEX.model_arguments(options.model),
+            *agent_settings.trust_arguments(CODEX.name, options.checkout, options.worktree),
             f"{GREETING} For now, only say that you are ready.",
-        ], dict(setup.tools_env)
+        ], dict(options.tools_env)
 
     def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
-        """A conversation without a transcript waits for a first message from a person."""
+        """Read the new transcript lines. A conversation has no transcript until its first message."""
         name = session.session_id
         path = self._paths[name] = self._paths.get(name) or codex.transcript(Path(session.home), name)
         if path is None:
             activity.status = "unknown"
             return
-        for line in self._lines.of(path):
-            self._follow(name, line.get("payload"), activity)
-        activity.status = "blocked" if self._status == "busy" and _ASKS in terminal.title() else self._status
+        for line in self._lines.read(path):
+            self._apply(name, line.get("payload"), activity)
+        activity.status = (
+            "blocked" if self._status == "busy" and _PROMPT_TITLE in terminal.title() else self._status
+        )
 
-    def _follow(self, conversation: str, event: Any, activity: Activity) -> None:
+    def _apply(self, conversation: str, event: Any, activity: Activity) -> None:
         match event:
             case {"type": "task_started"}:
                 self._status = "busy"
             case {"type": "task_complete"}:
-                self._status, activity.last_words = "idle", event.get("last_agent_message") or ""
+                self._status, activity.final_message = "idle", event.get("last_agent_message") or ""
                 activity.error = (event.get("error") or {}).get("message", "")
-            case {"type": "turn_aborted"}:  # it holds wakes back until the person has sent something
+            case {"type": "turn_aborted"}:  # Codex holds wakes until the user sends a message
                 self._status = "blocked"
             case {"type": "message", "role": "user", "content": content}:
-                activity.prompted(str(content))
+                activity.record_prompt(str(content))
             case {"type": "function_call" | "custom_tool_call", "name": str(name)}:
-                given = None
+                arguments = None
                 with suppress(ValueError):
-                    given = json.loads(event.get("arguments", ""))
-                activity.called(name, given)
+                    arguments = json.loads(event.get("arguments", ""))
+                activity.record_tool_call(name, arguments)
             case {"type": "token_count", "info": {"total_token_usage": dict(usage)}}:
                 tokens = Counter({name: number for name, number in usage.items() if isinstance(number, int)})
                 activity.tokens += tokens - self._counted.get(conversation, Counter())

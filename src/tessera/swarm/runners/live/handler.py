@@ -1,118 +1,143 @@
-"""The handler behind `tessera work --agent PROGRAM --live`: an idle session is woken with the next task."""
+"""The handler for live sessions. It claims a task only when the session is idle, and then wakes it."""
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.library import Tessera
-from tessera.queue.models import Lease
-from tessera.swarm.git.repository import Worktree
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.handler import Settings, Trouble, WorktreeHandler
+from tessera.swarm.runners.handler import ProgramError, Settings, TaskHandler
 from tessera.swarm.runners.live.session import LiveSession
-from tessera.swarm.runners.live.task import LOOK_SECONDS, PATIENCE_SECONDS, SCREEN_LINES, LiveTask
+from tessera.swarm.runners.live.task import POLL_SECONDS, RESPONSE_SECONDS, SCREEN_LINES, LiveTask
 from tessera.swarm.runners.permissions import Request
 from tessera.swarm.runners.task_costs import Used
 from tessera.worker import Context
 
-SETTLE_SECONDS: Final = 60  # between two claims for no kind, which get nothing but settle what is overdue
+EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process expired leases and timers
 
 
-class LiveHandler(WorktreeHandler):
-    """Gives one lease after the other to a live session."""
+@contextmanager
+def live_handler(settings: Settings, store: Tessera) -> Iterator[LiveHandler]:
+    """Yield a handler with a new session, and close the session afterwards.
+
+    The worker must call the handler's `may_claim` before each claim. Raise `InvalidRequest` if the program
+    cannot be a live session, or if the session's name is taken.
+    """
+    with closing(LiveSession(settings)) as session:
+        yield LiveHandler(settings, session, store)
+
+
+class LiveHandler(TaskHandler):
+    """Gives tasks to a live session, one at a time."""
 
     rules = task_prompt.FOR_LIVE_SESSIONS
 
-    def __init__(self, settings: Settings, session: LiveSession, store: Tessera, poll_seconds: float) -> None:
+    def __init__(self, settings: Settings, session: LiveSession, store: Tessera) -> None:
         super().__init__(settings)
         self._session = session
         self._store = store
-        self._poll_seconds = poll_seconds
-        self._starting_since_us: int | None = None  # until it has been at its prompt
-        self._settle_at_us = 0
+        self._poll_seconds = settings.spec.poll_seconds
+        self._starting_since_us: int | None = None  # set until the program first reaches its prompt
+        self._expire_at_us = 0
 
     async def may_claim(self) -> float | list[str]:
-        """The queues that a task may be claimed from, or in how many seconds to ask again. Keeps the session
-        running.
+        """Return the queues from which a task may be claimed, or the seconds to wait before the next call.
+
+        Start the session if it is not running.
         """
+        if not self._session.terminal.is_running:
+            await self._start()
         if await asyncio.to_thread(self._may_have_work):
-            allowed = await self._settings.limits.may_claim()
-            if not isinstance(allowed, list) or await asyncio.to_thread(self._is_free):
-                return allowed
-        return self._poll_seconds if self._starting_since_us is None else LOOK_SECONDS
+            queues = await self._settings.limits.may_claim()
+            if not isinstance(queues, list) or await asyncio.to_thread(self._is_free):
+                return queues
+        return self._poll_seconds if self._starting_since_us is None else POLL_SECONDS
+
+    async def _start(self) -> None:
+        """Start the session. Raise `InvalidRequest` if the previous start failed."""
+        session = self._session
+        if self._starting_since_us is not None:
+            screen = session.terminal.last_lines(SCREEN_LINES)
+            raise InvalidRequest(f"{session.program} exited before it reached its prompt:\n{screen}")
+        cancelled = threading.Event()
+        try:
+            await asyncio.to_thread(session.start, cancelled.is_set)
+        finally:
+            cancelled.set()
+        self._starting_since_us = self._settings.runtime.elapsed_us()
 
     def _may_have_work(self) -> bool:
-        """Whether the session has started and a task is ready. This is all that an idle worker does."""
-        session, now_us = self._session, self._settings.runtime.elapsed_us()
-        if not session.terminal.is_running:
-            if self._starting_since_us is not None:
-                said = session.terminal.last_lines(SCREEN_LINES)
-                raise InvalidRequest(f"{self._settings.name} has ended before it came to its prompt:\n{said}")
-            session.start()
-            self._starting_since_us = now_us
-        if (self._starting_since_us is not None or session.waits_for) and not self._is_free():
+        """Return True if the session has started and a task is ready. An idle worker does only this."""
+        now_us = self._settings.runtime.elapsed_us()
+        if (self._starting_since_us is not None or self._session.waits_for) and not self._is_free():
             return False
         queues = self._settings.limits.queues
-        if now_us >= self._settle_at_us:
-            self._settle_at_us = now_us + SETTLE_SECONDS * SECOND_US
-            self._store.claim(queues, session.worker, kinds=[])
+        if now_us >= self._expire_at_us:
+            self._expire_at_us = now_us + EXPIRY_SECONDS * SECOND_US
+            self._store.claim(queues, self._settings.spec.name, kinds=[])
         return any(self._store.backlog(queue).ready for queue in queues)
 
     def _is_free(self) -> bool:
-        """Whether the session can take a task. If a person has to act first, they are told."""
+        """Return True if the session can take a task. Notify the user if they must act first."""
         session, now_us = self._session, self._settings.runtime.elapsed_us()
-        status = session.look(anew=True).status
+        status = session.poll(search=True).status
         if status == "unknown":
-            if now_us > (self._starting_since_us or 0) + PATIENCE_SECONDS * SECOND_US:
-                session.tell("it is not at its prompt, and may want a login, your trust or a first message")
+            if now_us > (self._starting_since_us or 0) + RESPONSE_SECONDS * SECOND_US:
+                session.wait_for_user(
+                    "it is not at its prompt, and may need a login, your trust or a first message"
+                )
             return False
         self._starting_since_us = None
         if status != "idle":
-            session.tell("it waits for you at its terminal" if status == "blocked" else "")
+            session.wait_for_user("it is waiting for you in its terminal" if status == "blocked" else "")
             return False
-        is_changed = bool(
-            self._repository.git("--no-optional-locks", "status", "--short", cwd=session.folder)
-        )
-        session.tell("commit or undo the changes in its folder" if is_changed else "")
-        return not is_changed
+        try:
+            action = "commit or undo the changes in its worktree" if session.worktree.has_changes() else ""
+        except GitError as error:
+            action = f"quit the program to get a new worktree, because git fails in this one: {error}"
+        session.wait_for_user(action)
+        return not action
 
-    def _new_worktree(self, lease: Lease) -> Worktree:
-        return self._worktrees.begin(lease.task_id, lease.attempts, self._settings.base, self._session.folder)
-
-    def _leave(self, worktree: Worktree, message: str) -> None:
-        self._worktrees.leave_branch(worktree.path, message)
+    def _shared_worktree(self) -> Worktree:
+        return self._session.worktree
 
     async def _work(
-        self, context: Context, saved: Checkpoint, prompt: str, used: Used
+        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
     ) -> str | Request | None:
         session, task = self._session, LiveTask(self._session, context, self._settings)
-        said = None
+        answer = None
         try:
             if not await task.begin(prompt):
-                await _rest(context, self._poll_seconds)
+                await _sleep(context, self._poll_seconds)
                 return None
             while not context.stopping:
-                await _rest(context, LOOK_SECONDS)
-                if (said := await task.last_words()) is not None:
-                    return said
-                over = self._budget(saved).question(saved.decided, used.plus(task.run))
-                if over is not None and session.activity.status == "busy":
-                    return over
+                await _sleep(context, POLL_SECONDS)
+                if (answer := await task.poll()) is not None:
+                    saved.model = session.activity.model or saved.model
+                    return answer
+                over_budget = self._budget(saved).question(saved.decided, used.plus(task.run))
+                if over_budget is not None and session.activity.status == "busy":
+                    return over_budget
             return None
-        except Trouble:
+        except ProgramError:
             if session.terminal.has_quit():
                 return None
             raise
         finally:
-            await asyncio.to_thread(task.end, is_over=said is not None)
+            await asyncio.to_thread(task.end, is_finished=answer is not None)
 
 
-async def _rest(context: Context, seconds: float) -> None:
+async def _sleep(context: Context, seconds: float) -> None:
+    """Sleep, but return early if the worker is stopping or the lease is lost."""
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await context.told()

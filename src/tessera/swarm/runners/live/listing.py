@@ -1,4 +1,4 @@
-"""Which live sessions a repository has: a file for each, for `tessera top` and `tessera open`."""
+"""The registry of a repository's live sessions, with one file each, for `tessera top` and `tessera open`."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from tessera.core.atomic_write import atomic_write
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.workspace import strays
 
-WORKTREE: Final = "live."  # how the name of a session's worktree begins
+WORKTREE: Final = "live."  # the prefix of a session's worktree name
 
 
 class Entry(Struct, frozen=True):
@@ -20,13 +21,13 @@ class Entry(Struct, frozen=True):
 
     name: str
     worker: str
-    owner: str  # the process that runs it
+    owner: str  # the identity of the process that runs the session
     socket: str  # of its tmux server
-    waits_for: str = ""  # what a person has to do before it takes a task
+    waits_for: str = ""  # what the user must do before the session takes a task
 
 
 def entries(root: Path) -> list[Entry]:
-    """The sessions that are running, by name."""
+    """Return the running sessions of the checkout at `root`, sorted by name."""
     found = []
     for file in sorted((root / CONTROL_DIRECTORY / "live").glob("*.json")):
         with suppress(OSError, msgspec.DecodeError):
@@ -35,8 +36,8 @@ def entries(root: Path) -> list[Entry]:
 
 
 def write(root: Path, entry: Entry) -> None:
-    """Enter a session, or change its entry."""
-    new = root / CONTROL_DIRECTORY / "live" / f"{entry.name}.new"
-    new.parent.mkdir(exist_ok=True)
-    new.write_bytes(msgspec.json.encode(entry))
-    new.replace(new.with_suffix(".json"))
+    """Create or replace a session's entry."""
+    path = root / CONTROL_DIRECTORY / "live" / f"{entry.name}.json"
+    path.parent.mkdir(exist_ok=True)
+    with atomic_write(path, sync=False) as file:
+        file.write(msgspec.json.encode(entry))

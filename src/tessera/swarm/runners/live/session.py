@@ -1,4 +1,4 @@
-"""One live session: its worktree, its terminal, and the agent program in it."""
+"""One live session: its worktree, its terminal and the agent program that runs there."""
 
 from __future__ import annotations
 
@@ -6,145 +6,200 @@ import hashlib
 import os
 import shutil
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Final
 
+from tessera import agent_programs
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.temporary_directories import TemporaryDirectory
-from tessera.swarm.git import worktrees
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.runners import commit_check
-from tessera.swarm.runners.handler import FOLDERS, Settings
+from tessera.swarm.runners.handler import SCRATCH_PREFIX, Settings
 from tessera.swarm.runners.live import listing
-from tessera.swarm.runners.live.activity import Activity, LiveProgram, Setup
+from tessera.swarm.runners.live.activity import Activity, LaunchOptions, LiveProgram
 from tessera.swarm.runners.live.claude import Claude
 from tessera.swarm.runners.live.codex import Codex
 from tessera.swarm.runners.live.opencode import Opencode
 from tessera.swarm.runners.live.terminal import Terminal
 from tessera.swarm.runners.programs import tool_server
-from tessera.swarm.workspace import editable_installs, strays
+from tessera.swarm.workspace import caches, strays
+from tessera.swarm.workspace.workspaces import SetupFailed
 from tessera.wake import message_text, states
 from tessera.wake.sessions import running_programs
 from tessera.wake.sessions.programs import PROGRAMS as INBOXES
 from tessera.wake.sessions.session import Session
 
 PROGRAMS: Final[Mapping[str, type[LiveProgram]]] = {"claude": Claude, "codex": Codex, "opencode": Opencode}
-FIND_SECONDS: Final = 10  # between two searches for its conversation: a person may begin another one
-_OF_ANOTHER_AGENT: Final = ("CLAUDECODE", "CLAUDE_CODE_ENTRYPOINT", "TESSERA_TASK_ID")
+SEARCH_SECONDS: Final = 10  # between searches for the current conversation, which the user can replace
+# These are set if Tessera itself was started by an agent.
+_NOT_INHERITED: Final = (
+    "TESSERA_TASK_ID",
+    *(name for program in agent_programs.PROGRAMS.values() for name in program.session_variables),
+)
 
 
 def check(program: str) -> None:
-    """Refuse with `invalid_request` a program that cannot be a live session here."""
+    """Raise `InvalidRequest` if a program cannot run as a live session on this machine."""
     if program not in PROGRAMS:
-        raise InvalidRequest(f"{program!r} cannot be a live session: take one of {', '.join(PROGRAMS)}")
+        raise InvalidRequest(f"{program!r} cannot be a live session: use one of {', '.join(PROGRAMS)}")
     for needed in (program, "tmux"):
         if shutil.which(needed) is None:
             raise InvalidRequest(f"{needed} is not installed, or not in the PATH: a live session needs it")
 
 
 class LiveSession:
-    """To be closed. It is named after its worker, up to an `@`."""
+    """An agent program in a terminal, with a worktree that all of its tasks share. Call `close` when done.
 
-    def __init__(self, settings: Settings, worker: str, allow: Sequence[str], mode: str | None) -> None:
-        """Refuses with `invalid_request` a name that another session has."""
-        check(settings.name)
-        repository = settings.repository
-        self.name = worktrees.name_of(worker.partition("@")[0])
+    Attributes:
+        name: The worker's name, up to the first `@`.
+        waits_for: What the user must do before the session can take a task, or an empty string.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        """Register the session. Raise `InvalidRequest` if another session has the same name."""
+        spec, repository = settings.spec, settings.repository
+        assert spec.agents is not None
+        self.program = spec.agents.runs
+        check(self.program)
+        self.name = name_of(spec.name.partition("@")[0])
         if any(entry.name == self.name for entry in listing.entries(repository.root)):
-            raise InvalidRequest(f"a live session named {self.name} runs already: choose another --worker")
-        self.folder = repository.folder(worktrees.FOLDER, listing.WORKTREE + self.name)
+            raise InvalidRequest(
+                f"a live session named {self.name} is already running: choose another --worker"
+            )
+        self.worktree = Worktree(repository.clone, listing.WORKTREE + self.name)
         self.activity = Activity()
+        self.waits_for = ""
         self._settings = settings
-        self.worker = worker
-        self._worktrees = worktrees.Worktrees(repository, settings.say)
-        self._scratch = TemporaryDirectory(FOLDERS)
+        self._scratch = TemporaryDirectory(SCRATCH_PREFIX)
         self.scratch = self._scratch.path
         self.terminal = Terminal(self.scratch, settings.runtime)
-        self._setup = Setup(
-            self.scratch, self.folder, *tool_server(settings.store_env, self.scratch), allow, mode
+        tools, tools_env = tool_server(settings.store_env, self.scratch)
+        self._options = LaunchOptions(
+            checkout=repository.checkout,
+            scratch=self.scratch,
+            worktree=self.worktree.path,
+            caches=list(caches.environment(repository.clone.state, spec.workspace.caches).values()),
+            tools=tools,
+            tools_env=tools_env,
+            allow=spec.agents.allow,
+            mode=spec.agents.mode,
+            model=spec.agents.model,
         )
-        self._program = PROGRAMS[settings.name](self._setup)
-        self._found: Session | None = None
-        self._find_at_us = 0
-        self.waits_for: str | None = None
-        self._looking = threading.Lock()
-        self.tell("")
+        self._run = PROGRAMS[self.program](self._options)
+        self._conversation: Session | None = None
+        self._search_at_us = 0
+        self._polling = threading.Lock()
+        repository.checkout.control_path()
+        self._register()
 
     @property
     def conversation(self) -> str:
-        """The program's own id of it."""
-        return self.name if self._found is None else self._found.session_id
+        """The program's id of the current conversation, or the session's name if there is none."""
+        return self.name if self._conversation is None else self._conversation.session_id
 
-    def start(self) -> None:
-        """Start the program, in a new worktree."""
+    def start(self, should_stop: Callable[[], bool]) -> None:
+        """Start the program in a new, prepared worktree.
+
+        Raises:
+            InvalidRequest: The worktree cannot be created, or tmux does not work.
+            Stopped: `should_stop` returned True while the setup command ran.
+        """
         settings = self._settings
-        self.end()
-        self._put_away()
-        if not self.folder.exists():
-            self._worktrees.add(self.folder, settings.base, "--detach")
-        self._program, self.activity = PROGRAMS[settings.name](self._setup), Activity()
-        command, own = self._program.command()
-        env = {name: value for name, value in os.environ.items() if name not in _OF_ANOTHER_AGENT}
-        env |= {**settings.store_env, **own, **strays.marks(self.folder), "TESSERA_WORKER": self.worker}
-        shutil.rmtree(self.scratch / "hooks", ignore_errors=True)
-        env |= editable_installs.environment(settings.repository.root, self.folder, env)
-        env |= commit_check.environment(settings.repository, str(self.folder), self.scratch / "hooks", env)
-        self.terminal.start(self.name, command, self.folder, env)
+        self.stop()
+        self._create_worktree()
+        env = {"TESSERA_WORKER": settings.spec.name}
+        try:
+            settings.workspaces.prepare(self.worktree, env=env, should_stop=should_stop)
+        except SetupFailed as failure:  # it is tried again for each task, and blocks the task if it fails
+            settings.say(f"warning: {self.name}: {failure}")
+        self._run, self.activity = PROGRAMS[self.program](self._options), Activity()
+        (program, *arguments), program_env = self._run.command()
+        launcher = settings.workspaces.launcher(self.worktree)
+        env |= {**settings.store_env, **program_env}
+        env |= commit_check.environment(self.worktree, self.scratch / "hooks", launcher.environment())
+        command = [shutil.which(program) or program, *arguments]
+        self.terminal.start(self.name, command, launcher, env, unset=_NOT_INHERITED)
 
-    def look(self, *, anew: bool = False) -> Activity:
-        """What it has done up to now. The status is unknown until it stands at its prompt."""
-        with self._looking:
+    def poll(self, *, search: bool = False) -> Activity:
+        """Return the session's current activity. Its status is "unknown" until the program is ready.
+
+        With `search`, first check whether the user has started another conversation.
+        """
+        with self._polling:
             now_us = self._settings.runtime.elapsed_us()
-            if anew or self._found is None or now_us >= self._find_at_us:
-                self._found, self._find_at_us = self._find(), now_us + FIND_SECONDS * SECOND_US
-            if self._found is None:
+            if search or self._conversation is None or now_us >= self._search_at_us:
+                self._conversation = self._find_conversation()
+                self._search_at_us = now_us + SEARCH_SECONDS * SECOND_US
+            if self._conversation is None:
                 self.activity.status = "unknown"
             else:
-                self._program.read(self._found, self.terminal, self.activity)
+                self._run.read(self._conversation, self.terminal, self.activity)
             return self.activity
 
     async def wake(self, text: str) -> str | None:
-        """Put a text into the program's own inbox. Returns the wake's id; None if it has not taken it."""
-        if self._found is None:
+        """Deliver a message to the program's inbox. Return the wake's id, or None if it was not accepted."""
+        if self._conversation is None:
             return None
         wake = f"m_{hashlib.sha256(self._settings.runtime.new_id('').encode()).hexdigest()[:16]}"
-        framed = f"{message_text.head(wake)}]\n{text}"
-        result = await INBOXES[self._settings.name].deliver(self._found, wake, framed)
+        message = f"{message_text.head(wake)}]\n{text}"
+        result = await INBOXES[self.program].deliver(self._conversation, wake, message)
         if result.outcome in (states.WRITTEN, states.STAGED):
             return wake
-        self._settings.say(f"{self.name} could not be woken: {result.reason}")
+        self._settings.say(f"could not wake {self.name}: {result.reason}")
         return None
 
-    def tell(self, waits_for: str) -> None:
-        """Say what a person has to do before the session takes a task; empty if nothing."""
-        if waits_for != self.waits_for:
-            self.waits_for = waits_for
-            entry = listing.Entry(
-                self.name, self.worker, strays.owner(), str(self.terminal.socket), waits_for
-            )
-            listing.write(self._settings.repository.root, entry)
-            if waits_for:
-                self._settings.say(f"{self.name} takes no task: {waits_for} (tessera open {self.name})")
+    def wait_for_user(self, action: str) -> None:
+        """Report what the user must do before the session can take a task. An empty string clears it."""
+        if action != self.waits_for:
+            self.waits_for = action
+            self._register()
+            if action:
+                self._settings.say(f"{self.name} is not taking tasks: {action} (tessera open {self.name})")
 
-    def end(self) -> None:
-        """End the program and all that it has started."""
+    def stop(self) -> None:
+        """Terminate the program and every process that it started."""
         self.terminal.close()
-        strays.end_of_worktree(str(self.folder))
-        self._found = None
+        self._settings.workspaces.launcher(self.worktree).end_processes()
+        self._conversation = None
 
     def close(self) -> None:
-        """End it, and remove its worktree. What was written there stays on a branch."""
-        self.end()
-        self._put_away()
-        self._scratch.remove()
+        """Stop the program and remove its worktree. Uncommitted files are saved on a branch."""
+        try:
+            self.stop()
+            self._remove_worktree()
+        finally:
+            self._scratch.remove()
 
-    def _put_away(self) -> None:
-        self._worktrees.put_away(self.folder, f"Unfinished work in the session {self.name}")
+    def _register(self) -> None:
+        worker, socket = self._settings.spec.name, str(self.terminal.socket)
+        entry = listing.Entry(self.name, worker, strays.owner(), socket, self.waits_for)
+        listing.write(self._settings.repository.root, entry)
 
-    def _find(self) -> Session | None:
-        inbox = INBOXES[self._settings.name]
-        known = self._found and self._found.pid  # tried first: each one's parents take a while to look up
-        for session in sorted(inbox.find([inbox.home_of(os.environ)]), key=lambda one: one.pid != known):
+    def _create_worktree(self) -> None:
+        """Replace the worktree, unless it has work that no branch can hold."""
+        repository = self._settings.repository
+        self._remove_worktree()
+        try:
+            if repository.worktrees.find(self.worktree.name) is None:
+                repository.clone.refresh()
+                repository.worktrees.add(self.worktree.name, repository.local_target())
+        except (GitError, OSError) as error:
+            raise InvalidRequest(repository.explain_worktree_error(error)) from error
+
+    def _remove_worktree(self) -> None:
+        try:
+            self._settings.workspaces.remove(self.worktree, f"Unfinished work in the session {self.name}")
+        except (GitError, OSError) as error:
+            self._settings.say(f"warning: kept the worktree {self.worktree.path}: {error}")
+
+    def _find_conversation(self) -> Session | None:
+        inbox = INBOXES[self.program]
+        known_pid = self._conversation and self._conversation.pid  # tried first, as `ancestry` is slow
+        sessions = inbox.find([inbox.home_of(os.environ)])
+        for session in sorted(sessions, key=lambda session: session.pid != known_pid):
             if not session.trouble and self.terminal.pid in running_programs.ancestry(session.pid):
                 return session
         return None

@@ -1,4 +1,4 @@
-"""A task in a live session: its wake, its progress, what it asks a person, and its last words."""
+"""One task in a live session: the wake that starts it, its progress, its questions and its final message."""
 
 from __future__ import annotations
 
@@ -10,25 +10,26 @@ from typing import Any, Final
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.queue.models import Lease
+from tessera.swarm.landing.tasks import is_held
 from tessera.swarm.runners import task_prompt
-from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX, Settings, Trouble, is_held
+from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX, ProgramError, Settings
 from tessera.swarm.runners.live.session import LiveSession
 from tessera.swarm.runners.task_costs import ModelJob
 from tessera.swarm.runners.usage_limits import is_limit, limited_until
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun
 
-LOOK_SECONDS: Final = 0.5  # at a session that starts, or has a task
-STILL_LOOKS: Final = 3  # without a change, before a turn counts as over: a program writes its record late
-BLOCKED_LOOKS: Final = 8  # before a person is told of a dialog: a hook may answer it
-PATIENCE_SECONDS: Final = 30  # for a program to come to its prompt, or to take a wake up
+POLL_SECONDS: Final = 0.5  # while a session is starting or has a task
+STABLE_POLLS: Final = 3  # without a change before a turn counts as over, since transcripts are written late
+BLOCKED_POLLS: Final = 8  # before a dialog is reported, since a hook may answer it
+RESPONSE_SECONDS: Final = 30  # for a program to reach its prompt, or to react to a wake
 QUESTION_CHARS_MAX: Final = 1_500
-WAKE_CHARS_MAX: Final = 24_000  # Codex takes a wake as an argument of a command
+WAKE_CHARS_MAX: Final = 24_000  # Codex receives a wake as a command-line argument
 SCREEN_LINES: Final = 8
 
 
 class LiveTask:
-    """One task in a live session, from its wake to its last words."""
+    """Follows one task in a live session, and relays questions and answers between it and the user."""
 
     def __init__(self, session: LiveSession, context: Context, settings: Settings) -> None:
         self._session = session
@@ -37,135 +38,146 @@ class LiveTask:
         self._job = ModelJob(context)
         self._tokens_before, self._usd_before = Counter(session.activity.tokens), session.activity.usd or 0
         self._prompt = ""
-        self._told_in = session.conversation  # the one that has got the prompt
+        self._prompted_conversation = session.conversation
         self._wake: str | None = None
-        self._seen: tuple[Any, ...] = ()
-        self._same_looks = 0
-        self._question: str | None = None  # that is open
-        self._answers: list[str] = []  # that the session has not been told
-        self._waits = False  # for a person
+        self._signature: tuple[Any, ...] = ()  # of the activity at the last poll
+        self._stable_polls = 0
+        self._open_question: str | None = None
+        self._undelivered_answers: list[str] = []
+        self._is_waiting_for_user = False
 
     @property
     def run(self) -> AgentRun:
-        """What the session has used since it got the task."""
-        now = self._session.activity
+        """The session's usage since it received the task."""
+        activity = self._session.activity
         return AgentRun(
             self._session.conversation,
-            now.model or self._settings.name,
-            usage=dict(now.tokens - self._tokens_before),
-            cost_usd=None if now.usd is None else round(now.usd - self._usd_before, 9),
+            activity.model or self._session.program,
+            usage=dict(activity.tokens - self._tokens_before),
+            cost_usd=None if activity.usd is None else round(activity.usd - self._usd_before, 9),
         )
 
     async def begin(self, prompt: str) -> bool:
-        """Wake the session with the task. Whether it may have it."""
-        token = self._session.scratch / "fencing-token"
+        """Wake the session with the task. Return False if the wake could not be delivered."""
+        token_file = self._session.scratch / "fencing-token"
 
-        def renewed(lease: Lease) -> None:
-            token.write_text(f"{lease.fencing_token}\n")
+        def write_token(lease: Lease) -> None:
+            token_file.write_text(f"{lease.fencing_token}\n")
 
-        renewed(self._context.lease)
-        self._context.when_renewed(renewed)
-        self._context.shows_life(lambda: self._waits)
-        self._prompt = f"{prompt}\nAfter an hour the fencing token changes: the file {token} has it."
-        return await self._say(self._prompt)
+        write_token(self._context.lease)
+        self._context.when_renewed(write_token)
+        self._context.shows_life(lambda: self._is_waiting_for_user)
+        self._prompt = f"{prompt}\nThe fencing token changes every hour. The current one is in {token_file}."
+        return await self._send(self._prompt)
 
-    async def last_words(self) -> str | None:
-        """Look at the session. Returns its last words once the task is over. Raises `Trouble`."""
-        said = await asyncio.to_thread(self._look)
-        if said is None and self._question is not None:
-            asked = await asyncio.to_thread(self._context.store.question, self._question)
-            if asked.answered_at is not None:
-                self._answers.append(f"A person has answered: {json_text(asked.answer)}")
-                self._question = None
-        if said is None and self._answers:
-            await self._pass_on_answers()
-        return said
+    async def poll(self) -> str | None:
+        """Return the agent's final message if the task is over. Raise `ProgramError` if the program fails."""
+        message = await asyncio.to_thread(self._read_activity)
+        if message is None and self._open_question is not None:
+            question = await asyncio.to_thread(self._context.store.question, self._open_question)
+            if question.answered_at is not None:
+                self._undelivered_answers.append(f"A person has answered: {json_text(question.answer)}")
+                self._open_question = None
+        if message is None and self._undelivered_answers:
+            await self._deliver_answers()
+        return message
 
-    async def _pass_on_answers(self) -> None:
-        """They are kept until the session takes them. Codex takes none in a conversation that is empty."""
-        if self._session.activity.status != "unknown":
-            if await self._say("\n".join(self._answers)):
-                self._answers.clear()
-        elif self._question is None:
-            self._waits = False
-            what = "its conversation is new, and takes the answer only after a first message at its terminal"
-            await asyncio.to_thread(self._ask, what)
-
-    def end(self, *, is_over: bool) -> None:
-        """Note what the task has used. A session that is still at it is ended, with all that it has
-        started.
-        """
-        now = self._session.activity
+    def end(self, *, is_finished: bool) -> None:
+        """Record the task's usage. If the agent may still be working on it, stop the session."""
+        activity = self._session.activity
         if self._wake is None:
             return
-        if not (is_over or (now.error and now.status == "idle")):
-            self._session.end()
-        self._job.note(self.run, "completed" if is_over else "incomplete")
-        self._close_question("The session has let go of the task.")
+        if not (is_finished or (activity.error and activity.status == "idle")):
+            self._session.stop()
+        self._job.note(self.run, "completed" if is_finished else "incomplete")
+        self._close_question("The session no longer has the task.")
 
-    async def _say(self, text: str) -> bool:
-        """Wake the session. If a person has begun a new conversation in it, that is told the task first."""
-        await asyncio.to_thread(self._session.look, anew=True)
-        if self._session.conversation != self._told_in and text != self._prompt:
+    async def _deliver_answers(self) -> None:
+        """Send the answers, and keep them if that fails. Codex accepts none in an empty conversation."""
+        if self._session.activity.status != "unknown":
+            if await self._send("\n".join(self._undelivered_answers)):
+                self._undelivered_answers.clear()
+        elif self._open_question is None:
+            self._is_waiting_for_user = False
+            text = "its conversation is new. Send a first message in its terminal, so that it gets the answer"
+            await asyncio.to_thread(self._ask, text)
+
+    async def _send(self, text: str) -> bool:
+        """Wake the session with a message. A conversation that the user has started gets the task first."""
+        session = self._session
+        await asyncio.to_thread(session.poll, search=True)
+        if session.conversation != self._prompted_conversation and text != self._prompt:
             text = f"{self._prompt}\n\nYour worktree may have unfinished work on this task.\n\n{text}"
         if len(text) > WAKE_CHARS_MAX or "\0" in text:
-            file = self._session.scratch / "message.md"
+            file = session.scratch / "message.md"
             file.write_text(text)
-            text = f"Read all of {file}, and do what it says."
-        wake = await self._session.wake(text)
+            text = f"Read all of {file}, and follow its instructions."
+        wake = await session.wake(text)
         if wake is not None:
-            self._wake, self._told_in = wake, self._session.conversation
+            self._wake, self._prompted_conversation = wake, session.conversation
         return wake is not None
 
-    def _look(self) -> str | None:
-        session = self._session
-        if not session.terminal.is_running:
-            raise Trouble(f"the session has ended: {session.terminal.last_lines(SCREEN_LINES)}")
-        now = session.look()
-        if now.status == "unknown" and self._question is not None:  # a new conversation is no answer
+    def _read_activity(self) -> str | None:
+        """Report progress, usage and stalls. Return the agent's final message if the task is over."""
+        terminal = self._session.terminal
+        if not terminal.is_running:
+            raise ProgramError(f"the session has exited: {terminal.last_lines(SCREEN_LINES)}")
+        activity = self._session.poll()
+        status, tool, error = activity.status, activity.last_tool, activity.error
+        if status == "unknown" and self._open_question is not None:  # a new conversation is not an answer
             return None
-        is_taken = self._wake in now.wakes
-        seen = (now.status, self._wake, is_taken, now.last_words, now.doing, now.tokens.total(), now.error)
-        self._same_looks, self._seen = (self._same_looks + 1 if seen == self._seen else 1), seen
-        if self._same_looks == 1:
-            self._waits = False
-            self._close_question("It was answered at the terminal.")
-            self._context.progress(now.doing[:PROGRESS_CHARS_MAX] if is_taken and now.doing else "woken")
+        has_wake = self._wake in activity.wakes
+        signature = (
+            status,
+            self._wake,
+            has_wake,
+            activity.final_message,
+            tool,
+            activity.tokens.total(),
+            error,
+        )
+        self._stable_polls = self._stable_polls + 1 if signature == self._signature else 1
+        self._signature = signature
+        if self._stable_polls == 1:
+            self._is_waiting_for_user = False
+            self._close_question("Answered in the terminal.")
+            self._context.progress(tool[:PROGRESS_CHARS_MAX] if has_wake and tool else "woken")
         if self.run.usage:
             self._job.note(self.run)
-        if now.status == "busy" and is_taken and limited_until(now.error, self._settings.runtime.now_us()):
-            raise Trouble(now.error)
-        if now.status == "idle" and is_taken and self._same_looks >= STILL_LOOKS:
-            return self._after_turn()
-        patience = BLOCKED_LOOKS if now.status == "blocked" else PATIENCE_SECONDS / LOOK_SECONDS
-        if now.status != "busy" and self._same_looks >= patience:
-            self._ask(f"it waits for an answer at its terminal:\n{session.terminal.last_lines(SCREEN_LINES)}")
+        if status == "busy" and has_wake and limited_until(error, self._settings.runtime.now_us()):
+            raise ProgramError(error)
+        if status == "idle" and has_wake and self._stable_polls >= STABLE_POLLS:
+            return self._end_of_turn()
+        polls_max = BLOCKED_POLLS if status == "blocked" else RESPONSE_SECONDS / POLL_SECONDS
+        if status != "busy" and self._stable_polls >= polls_max:
+            self._ask(f"it is waiting for an answer in its terminal:\n{terminal.last_lines(SCREEN_LINES)}")
         return None
 
-    def _after_turn(self) -> str | None:
-        now = self._session.activity
-        if now.error:
-            raise Trouble(now.error)
-        words = now.last_words.strip()
-        last = task_prompt.last_line(words)
-        if last.rstrip(" *`_.") == task_prompt.DONE:
-            return words.rpartition("\n")[0].strip()
-        if last.startswith(task_prompt.FAILED) or is_limit(words) or not is_held(self._context):
-            return words
-        self._ask(words or "its turn was interrupted. What is it to do?")
+    def _end_of_turn(self) -> str | None:
+        """Return the turn's final message if it ends the task. Otherwise treat it as a question."""
+        activity = self._session.activity
+        if activity.error:
+            raise ProgramError(activity.error)
+        message = activity.final_message.strip()
+        last_line = task_prompt.last_line(message)
+        if last_line.rstrip(" *`_.") == task_prompt.DONE:
+            return message.rpartition("\n")[0].strip()
+        if last_line.startswith(task_prompt.FAILED) or is_limit(message) or not is_held(self._context):
+            return message
+        self._ask(message or "its turn was interrupted. What should it do?")
         return None
 
-    def _ask(self, what: str) -> None:
-        """Ask a person, once for each time that the session stands still."""
-        if not self._waits:
-            name, self._waits = self._session.name, True
-            question = f"{name}: {what[-QUESTION_CHARS_MAX:]}\n(tessera open {name})"
-            self._question = self._context.ask(question).question_id
-            self._context.progress("waits for a person")
+    def _ask(self, text: str) -> None:
+        """Ask the user, at most once each time that the session stalls."""
+        if not self._is_waiting_for_user:
+            name, self._is_waiting_for_user = self._session.name, True
+            question = f"{name}: {text[-QUESTION_CHARS_MAX:]}\n(tessera open {name})"
+            self._open_question = self._context.ask(question).question_id
+            self._context.progress("waiting for an answer")
             self._settings.say(question)
 
     def _close_question(self, answer: str) -> None:
-        if self._question is not None:
-            with suppress(TesseraError):  # a person was quicker, or this key may not answer
-                self._context.store.answer(self._question, answer, worker=self._context.lease.worker)
-            self._question = None
+        if self._open_question is not None:
+            with suppress(TesseraError):  # the user answered first, or this key may not answer
+                self._context.store.answer(self._open_question, answer, worker=self._context.lease.worker)
+            self._open_question = None

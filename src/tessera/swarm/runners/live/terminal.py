@@ -1,4 +1,4 @@
-"""The terminal of a live session: a tmux server of its own, which ends with this process."""
+"""The terminal of a live session: a private tmux server that exits with this process."""
 
 from __future__ import annotations
 
@@ -8,109 +8,111 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest
-from tessera.core.process_group import Watchdog
 from tessera.core.runtime import Runtime
+from tessera.swarm.workspace import strays
+from tessera.swarm.workspace.launcher import Launcher
 from tessera.wake.processes import started
 
-LOOK_SECONDS: Final = 0.05
-_FRAME: Final = " \u2502\u2503"
-_SETTINGS: Final = """\
+POLL_SECONDS: Final = 0.05
+TMUX_VARIABLES: Final = ("TMUX", "TMUX_PANE")  # these identify the tmux session that the user is in
+_BORDER: Final = " \u2502\u2503"
+_CONFIG: Final = """\
 set -g remain-on-exit on
 set -g mouse on
 set -g history-limit 20000
 set -s escape-time 10
 set -g status-left-length 60
 set -g status-right-length 60
-set -g status-right "F12 or Ctrl-b d: leave, and let it go on "
+set -g status-right "F12 or Ctrl-b d: detach (the agent keeps running) "
 bind -n F12 detach-client
 """
 
 
 class Terminal:
-    """A program in a terminal that nobody has to look at."""
+    """Runs one program in a detached tmux session."""
 
-    def __init__(self, folder: Path, runtime: Runtime) -> None:
-        """`folder` is private, and takes the socket."""
-        self.socket = folder / "tmux"
-        self._folder = folder
-        self._quit = folder / "quit"
-        self._runtime = runtime
-        self._running: tuple[subprocess.Popen[bytes], Watchdog] | None = None
+    def __init__(self, directory: Path, runtime: Runtime) -> None:
+        """`directory` holds the socket, so it must be private and have a short path."""
+        self.socket = directory / "tmux"
         self.pid = 0  # of the shell that waits for the program
-        self._started: str | None = None
+        self._directory = directory
+        self._quit_marker = directory / "quit"
+        self._runtime = runtime
+        self._server: ChildProcess | None = None
+        self._start_time: str | None = None
 
-    def start(self, name: str, command: Sequence[str], cwd: Path, env: Mapping[str, str]) -> None:
-        """Start the server, and the program in it. Refuses with `invalid_request` if tmux does not work."""
-        settings, script = self._folder / "tmux.conf", self._folder / "start"
-        settings.write_text(_SETTINGS)
-        script.write_text(
-            f"cd {shlex.quote(str(cwd))} && {shlex.join(command)} && : > {shlex.quote(str(self._quit))}\n"
-        )
-        self._quit.unlink(missing_ok=True)
+    def start(
+        self,
+        name: str,
+        command: Sequence[str],
+        launcher: Launcher,
+        env: Mapping[str, str],
+        unset: Sequence[str],
+    ) -> None:
+        """Start the server and the program, with the variables in `env` and without those in `unset`.
+
+        Raise `InvalidRequest` if tmux does not work.
+        """
+        config, script = self._directory / "tmux.conf", self._directory / "start"
+        config.write_text(_CONFIG)
+        directory, marker = shlex.quote(str(launcher.worktree.path)), shlex.quote(str(self._quit_marker))
+        script.write_text(f"cd {directory} && {shlex.join(command)} && : > {marker}\n")
+        self._quit_marker.unlink(missing_ok=True)
         self.socket.unlink(missing_ok=True)
-        leash = Watchdog()
-        server = subprocess.Popen(  # noqa: S603
-            ["tmux", "-u", "-D", "-S", str(self.socket), "-f", str(settings)],  # noqa: S607
-            cwd=cwd,
-            env=outside_of_tmux(env),
-            stdin=subprocess.DEVNULL,
+        removals = [word for variable in (*TMUX_VARIABLES, *unset) for word in ("-u", variable)]
+        self._server = server = launcher.start(
+            ["env", *removals, "tmux", "-u", "-D", "-S", str(self.socket), "-f", str(config)],
+            env=env,
             stdout=subprocess.DEVNULL,
-            start_new_session=True,
         )
-        self._running = server, leash
-        leash.hold(server.pid)
-        while server.poll() is None and not self._tmux("show-options", "-s", "escape-time"):
-            self._runtime.sleep(LOOK_SECONDS)
+        while not server.has_exited() and not self._tmux("show-options", "-s", "escape-time"):
+            self._runtime.sleep(POLL_SECONDS)
         size = ("-x", "160", "-y", "48")
-        told = self._tmux(
-            "new-session", "-dEP", "-s", name, *size, "-F", "#{pane_pid}", "/bin/sh", str(script)
+        # Tmux gives a session the PATH of the client that creates it, not that of the server.
+        path = f"PATH={launcher.environment(env).get('PATH', '')}"
+        pid = self._tmux(
+            "new-session", "-dEP", "-s", name, *size, "-F", "#{pane_pid}", "env", path, "/bin/sh", str(script)
         )
-        if not told.isdigit():
-            raise InvalidRequest("tmux has not started: a live session needs version 3.2 or newer")
-        self.pid = int(told)
-        self._started = started(self.pid)
+        if not pid.isdigit():
+            raise InvalidRequest("tmux did not start: a live session needs version 3.2 or newer")
+        self.pid = int(pid)
+        self._start_time = started(self.pid)
 
     @property
     def is_running(self) -> bool:
-        """Whether the program is there, and its terminal too."""
-        if self._running is None or self._running[0].poll() is not None:
+        """True if both the server and the program are running."""
+        if self._server is None or self._server.has_exited():
             return False
-        return self._started is not None and started(self.pid) == self._started
+        return self._start_time is not None and started(self.pid) == self._start_time
 
     def has_quit(self) -> bool:
-        """Whether the program has ended with exit code 0, as when a person has ended it."""
-        return self._quit.exists()
+        """Return True if the program exited with code 0, as it does when the user quits it."""
+        return self._quit_marker.exists()
 
     def title(self) -> str:
-        """The title that the program has given its terminal."""
+        """Return the terminal title that the program has set."""
         return self._tmux("display-message", "-p", "#{pane_title}")
 
     def last_lines(self, count: int) -> str:
-        """The last lines of the screen that are not empty."""
+        """Return the last `count` lines on the screen that contain text."""
         lines = self._tmux("capture-pane", "-p", "-S", "-5").splitlines()
-        return "\n".join([line.strip(_FRAME) for line in lines if any(map(str.isalnum, line))][-count:])
+        return "\n".join([line.strip(_BORDER) for line in lines if any(map(str.isalnum, line))][-count:])
 
     def close(self) -> None:
-        """End the server, which hangs up on the program."""
-        if self._running is not None:
-            (server, leash), self._running = self._running, None
-            leash.stop_watching()
-            server.terminate()
-            server.wait()
+        """Stop the server, which sends SIGHUP to the program."""
+        server, self._server = self._server, None
+        if server is not None:
+            server.stop(strays.GRACE_SECONDS)
 
-    def _tmux(self, *words: str) -> str:
-        """What a command prints; nothing if the server is not there."""
+    def _tmux(self, *args: str) -> str:
+        """Run a tmux command and return its output, which is empty if the server is not running."""
         return subprocess.run(  # noqa: S603
-            ["tmux", "-u", "-N", "-S", str(self.socket), *words],  # noqa: S607
+            ["tmux", "-u", "-N", "-S", str(self.socket), *args],  # noqa: S607
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             errors="replace",
             check=False,
         ).stdout.strip()
-
-
-def outside_of_tmux(env: Mapping[str, str]) -> dict[str, str]:
-    """An environment that names no tmux of the user's."""
-    return {name: value for name, value in env.items() if name not in ("TMUX", "TMUX_PANE")}

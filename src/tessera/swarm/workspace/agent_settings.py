@@ -1,0 +1,187 @@
+"""Give agents in a worktree the personal settings and the trust that they have in the user's checkout.
+
+Agent programs find these through a directory's parents and through its git repository. A worktree of the
+private clone shares neither with the checkout. The user's own files are only read.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from tessera.agent_programs.claude import CLAUDE
+from tessera.agent_programs.codex import CODEX
+from tessera.core.atomic_write import atomic_write
+from tessera.core.file_lock import locked
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.workspace.included_files import make_parents
+
+_SHARED_SETTINGS: Final = ".claude/settings.json"
+_LOCAL_SETTINGS: Final = ".claude/settings.local.json"
+_EXTENSIONS: Final = (".claude/agents", ".claude/commands", ".claude/skills")
+_INSTRUCTIONS: Final = ("CLAUDE.md", ".claude/CLAUDE.md", "CLAUDE.local.md")
+_MCP_SERVERS: Final = ".mcp.json"
+_NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared settings without trust
+
+
+def trust_environment(program: str, checkout: Checkout) -> dict[str, str]:
+    """Return the variables that skip a program's trust dialog, if the user already trusts the checkout.
+
+    Claude Code has no option that extends trust to another repository. This variable, meant for hosts that
+    manage its workspace, skips the dialog without recording trust. Permission prompts still appear.
+    """
+    return {"CLAUDE_CODE_SANDBOXED": "1"} if program == CLAUDE.name and _claude_trusts(checkout) else {}
+
+
+def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[str]:
+    """Return the arguments that apply the user's trust decision for the checkout to one run in a worktree."""
+    level = _codex_trust_level(checkout) if program == CODEX.name else None
+    if level is None:
+        return []
+    path, level = (json.dumps(text, ensure_ascii=False) for text in (str(worktree), level))
+    return ["--config", f"projects={{{path} = {{trust_level = {level}}}}}"]
+
+
+def copy(repository: Repository, worktree: Worktree) -> None:
+    """Make the Claude Code settings that git does not track apply in a worktree, without being committed.
+
+    Instructions and MCP servers go into the state directory, which is a parent of every worktree.
+    """
+    checkout, state = repository.checkout, repository.clone.state
+    names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
+    tracked = set(worktree.git.fields("ls-files", "-z", "--", *names))
+    own_servers = _table(_claude_project(checkout), "mcpServers")
+    servers = (
+        {} if _MCP_SERVERS in tracked else _table(_read_json(checkout.root / _MCP_SERVERS), "mcpServers")
+    )
+    servers |= own_servers
+    with locked(state / "agent-settings.lock"):
+        _replace(state / _MCP_SERVERS, _json({"mcpServers": servers}) if servers else b"")
+        _replace(state / "CLAUDE.md", b"\n\n".join(_instructions(checkout.root, state, tracked)))
+
+    copies = {
+        name: _read(checkout.root / name)
+        for name in _untracked_extensions(checkout)
+        if not os.path.lexists(worktree.path / name)
+    }
+    if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
+        copies[_LOCAL_SETTINGS] = _json(settings)
+    copies = {name: content for name, content in copies.items() if make_parents(worktree.path, name)}
+    worktree.ignore(list(copies))
+    for name, content in copies.items():
+        _replace(worktree.path / name, content, executable=os.access(checkout.root / name, os.X_OK))
+
+
+def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
+    """Yield the files of subagents, commands and skills that git does not track."""
+    for entry in checkout.git.fields("ls-files", "--others", "-z", "--", *_EXTENSIONS):
+        if (checkout.root / entry).is_file():
+            yield entry
+        for parent, directories, files in os.walk(checkout.root / entry):  # a cloned or linked skill
+            directories[:] = [name for name in directories if name != ".git"]
+            yield from (
+                str(Path(parent, name).relative_to(checkout.root)) for name in files if name != ".git"
+            )
+
+
+def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any]:
+    """Return the checkout's local settings, plus what the user has approved for the checkout elsewhere."""
+    settings = _read_json(_main_checkout(checkout) / _LOCAL_SETTINGS)
+    project = _claude_project(checkout)
+    _extend(settings, "enabledMcpjsonServers", own_servers)
+    for key in ("enabledMcpjsonServers", "disabledMcpjsonServers"):
+        _extend(settings, key, project.get(key))
+    if _claude_trusts(checkout):
+        permissions = _table(settings, "permissions")
+        shared = _table(_read_json(checkout.root / _SHARED_SETTINGS), "permissions")
+        for key in _NEED_TRUST:
+            _extend(permissions, key, shared.get(key))
+        if permissions:
+            settings["permissions"] = permissions
+    return settings
+
+
+def _instructions(root: Path, state: Path, tracked: set[str]) -> Iterator[bytes]:
+    """Yield the instruction files that apply in the checkout but not in a worktree, outermost first."""
+    for directory in (*reversed(root.parents), root):
+        if state.is_relative_to(directory) or directory == Path.home():
+            continue
+        for name in _INSTRUCTIONS:
+            if not (directory == root and name in tracked) and (content := _read(directory / name)):
+                yield content
+
+
+def _claude_trusts(checkout: Checkout) -> bool:
+    """Return True if the user has accepted Claude Code's trust dialog for the checkout."""
+    return _claude_project(checkout).get("hasTrustDialogAccepted") is True
+
+
+def _codex_trust_level(checkout: Checkout) -> str | None:
+    """Return the user's answer to Codex's trust dialog for the checkout, or None if there is none."""
+    try:
+        config = tomllib.loads((CODEX.config_directory(os.environ) / "config.toml").read_text())
+    except (OSError, ValueError):
+        return None
+    level = _project_entry(config, checkout).get("trust_level")
+    return level if isinstance(level, str) else None
+
+
+def _claude_project(checkout: Checkout) -> dict[str, Any]:
+    directory = Path(os.environ.get(CLAUDE.config_variable) or Path.home())
+    return _project_entry(_read_json(directory / ".claude.json"), checkout)
+
+
+def _project_entry(config: dict[str, Any], checkout: Checkout) -> dict[str, Any]:
+    projects = _table(config, "projects")
+    return _table(projects, str(checkout.root)) or _table(projects, str(_main_checkout(checkout)))
+
+
+def _main_checkout(checkout: Checkout) -> Path:
+    """Return the repository's main working tree, under which programs store settings for all of them."""
+    return checkout.common_dir.parent if checkout.common_dir.name == ".git" else checkout.root
+
+
+def _table(document: dict[str, Any], key: str) -> dict[str, Any]:
+    value = document.get(key)
+    return value if isinstance(value, dict) else {}
+
+
+def _extend(document: dict[str, Any], key: str, items: object) -> None:
+    if isinstance(items, list) and items and isinstance(present := document.get(key, []), list):
+        document[key] = present + [item for item in items if item not in present]
+
+
+def _read(file: Path) -> bytes:
+    """Return a file's content, or nothing if it is missing or unreadable."""
+    try:
+        return file.read_bytes() if file.is_file() else b""
+    except OSError:
+        return b""
+
+
+def _read_json(file: Path) -> dict[str, Any]:
+    """Return the JSON object in a file, or an empty one if the file is missing or invalid."""
+    try:
+        document = json.loads(_read(file))
+    except ValueError:
+        return {}
+    return document if isinstance(document, dict) else {}
+
+
+def _json(document: dict[str, Any]) -> bytes:
+    return json.dumps(document, indent=2).encode()
+
+
+def _replace(file: Path, content: bytes, *, executable: bool = False) -> None:
+    """Write a file that only the user can read, since it may hold API keys. Remove it if it is empty."""
+    if not content:
+        file.unlink(missing_ok=True)
+        return
+    with atomic_write(file, mode=0o700 if executable else 0o600, sync=False) as output:
+        output.write(content)
