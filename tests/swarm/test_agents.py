@@ -6,36 +6,53 @@ import json
 import shlex
 from pathlib import Path
 
-from tessera.core.timestamps import instant_us
+import pytest
+
+from tessera.queue.models import Question
+from tessera.swarm.config import Agents, Budget
+from tessera.swarm.runners.agent_limits import failure_streak
 from tessera.swarm.runners.programs import TESSERA
+from tests.swarm.in_process import draining, invoke
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05")
 
 
-def test_from_tasks_to_branches(project: Project) -> None:
-    """One task is done at once; one in its second attempt, which is told of the first one's branch; one has
-    to wait for a person and goes on in the same conversation. An account's limit fails nothing.
-    """
+def next_question(project: Project, containing: str = "") -> Question:
+    """Wait for an open question that contains a text, and return it. No second one may match."""
+
+    def matching() -> list[Question]:
+        return [
+            asked for asked in project.store.questions(open=True).questions if containing in asked.question
+        ]
+
+    (question,) = until(matching, "a question")
+    return question
+
+
+def test_tasks_become_branches(project: Project) -> None:
+    """Tasks succeed immediately, after a crash, after an approval and after a usage limit."""
     project.task("plain", "say Looking.", "write a.txt one", "say Wrote a.txt.")
-    project.task("crashes", "write b.txt one", "crash 1", "say Mended.")
+    project.task("crashes", "write b.txt one", "crash 1", "say Fixed.")
     project.task("asks", "write c.txt one", "run echo two > d.txt", "say Ran it.")
     project.task(
         "limited",
         "write e.txt one",
         "stop You've hit your session limit. Try again in 1 second.",
-        "say Went on.",
+        "say Continued.",
     )
-    project.task("answers", "say Forty-two: 429 Too Many Requests is no limit here.")
+    project.task("answers", "say Forty-two: 429 Too Many Requests is not a limit here.")
     with project.start(*WORK, "--drain") as worker:
-        (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
+        question = next_question(project)
         assert question.question == "May the agent run this? echo two > d.txt"
-        until(lambda: len(project.outputs("crashes")) == 2, "the others to go on meanwhile")
+        until(lambda: len(project.outputs("crashes")) == 2, "the other tasks to continue")
         project.store.answer(question.question_id, "allow")
-        said = worker.communicate(timeout=120)[1]
-    assert worker.returncode == 0, said
-    assert "asks waits for an answer (`tessera questions`): May the agent run this? echo two > d.txt" in said
+        stderr = worker.communicate(timeout=120)[1]
+    assert worker.returncode == 0, stderr
+    assert (
+        "needs an answer (`tessera questions`): Do asks: May the agent run this? echo two > d.txt" in stderr
+    )
 
     (done,) = project.outputs("plain")
     assert (done["answer"], done["branch"], done["files"]) == ("Wrote a.txt.", "tessera/plain/1", ["a.txt"])
@@ -44,94 +61,96 @@ def test_from_tasks_to_branches(project: Project) -> None:
     (job,) = project.store.jobs("plain").jobs
     assert (job.cost_usd, job.usage["input_tokens"]) == (0.25, 7)
 
-    failure, mended = project.outputs("crashes")
+    failure, fixed = project.outputs("crashes")
     assert failure == "exit code 1: scripted: out of memory"
-    assert (mended["answer"], mended["branch"]) == ("Mended.", "tessera/crashes/2")
-    assert project.git("show", "tessera/crashes/1:b.txt") == "one"  # nothing is lost of the first attempt
+    assert (fixed["answer"], fixed["branch"]) == ("Fixed.", "tessera/crashes/2")
+    assert project.git("show", "tessera/crashes/1:b.txt") == "one"  # the first attempt's work is kept
 
-    assert "has reached a limit of its account" in said
-    (went_on,) = project.outputs("limited")
-    assert (went_on["answer"], went_on["branch"]) == ("Went on.", "tessera/limited/1")
+    assert "has reached its account's usage limit" in stderr
+    (continued,) = project.outputs("limited")
+    assert (continued["answer"], continued["branch"]) == ("Continued.", "tessera/limited/1")
 
     (asked,) = project.outputs("asks")
     assert (asked["answer"], asked["files"]) == ("Ran it.", ["c.txt", "d.txt"])
-    assert project.outputs("answers")[0]["branch"] is None  # it has changed no file
+    assert project.outputs("answers")[0]["branch"] is None  # it changed no file
     assert project.worktrees() == []
-    assert "tessera/answers/1" not in project.git("branch")
-    assert project.git("status", "--porcelain") == ""
+    assert "tessera/answers/1" not in project.branches()
+    assert project.status() == []
 
 
-def test_an_agent_that_ends_its_lease_itself(project: Project) -> None:
-    """The worker's line says what the agent has done."""
-    own = f"{shlex.join(TESSERA)} {{}} $TESSERA_TASK_ID $TESSERA_FENCING_TOKEN {{}} >&2"
+def test_an_agent_parks_or_splits_its_task(project: Project) -> None:
+    """The worker's progress line reports how the agent ended the lease."""
+    command = f"{shlex.join(TESSERA)} {{}} $TESSERA_TASK_ID $TESSERA_FENCING_TOKEN {{}} >&2"
     children = project.path.parent / "children.json"
     children.write_text('[{"queue": "later", "brief": {}}]')
     project.store.define_queue("later")
-    project.task("parks", f"run {own.format('park', 'why')}")
-    project.task("splits", f"run {own.format('split', f'@{children}')}")
-    with project.start(*WORK, "--allow", "execute", "--parallel", "2") as worker:
-        said = sorted(worker.stderr.readline().partition(" (")[0] for _ in range(2))
-    assert said == ["parked by the agent: parks", "split by the agent: splits"]
+    project.task("parks", f"run {command.format('park', 'why')}")
+    project.task("splits", f"run {command.format('split', f'@{children}')}")
+    assert "parked by the agent: parks (" in invoke(project, *WORK, "--allow", "execute", "--once")
+    assert "split by the agent: splits (" in invoke(project, *WORK, "--allow", "execute", "--once")
 
 
-def test_what_a_task_may_cost(project: Project) -> None:
-    """At the bound a person is asked, and again at the next. The agent goes on where it stopped."""
-    project.task("dear", "write a.txt one", "cost 3", "write b.txt two", "cost 1.5", "say Done.")
-    with project.start(*WORK, "--drain", "--task-usd", "2") as worker:
-        for dollars in ("2.00", "4.00"):
-            (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
-            assert question.question == f"May the agent spend more than {dollars} USD on this task?"
-            project.store.answer(question.question_id, "allow")
-        assert worker.wait(120) == 0
-    (output,) = project.outputs("dear")
+def test_task_budget(project: Project) -> None:
+    """A person is asked at each multiple of the budget, and the agent continues where it stopped."""
+    project.task("costly", "write a.txt one", "cost 3", "write b.txt two", "cost 1.5", "say Done.")
+    for dollars in ("2.00", "4.00"):
+        invoke(project, *WORK, "--once", "--task-usd", "2")
+        question = next_question(project)
+        assert question.question == f"May the agent spend more than {dollars} USD on this task?"
+        project.store.answer(question.question_id, "allow")
+    invoke(project, *WORK, "--once", "--task-usd", "2")
+    (output,) = project.outputs("costly")
     assert (output["answer"], output["files"]) == ("Done.", ["a.txt", "b.txt"])
-    assert [job.cost_usd for job in project.store.jobs("dear").jobs] == [3.25, 1.75, 0.25]  # each dollar once
+    assert [job.cost_usd for job in project.store.jobs("costly").jobs] == [
+        3.25,
+        1.75,
+        0.25,
+    ]  # each dollar once
 
 
-def test_what_a_day_may_cost(project: Project) -> None:
-    """At the bound no task is leased by any worker of the queue. A person is asked once, and may allow as
-    much again. A higher bound answers the question by itself.
+def test_daily_budget(project: Project) -> None:
+    """No task is claimed over budget. An approval grants the amount again, and a higher budget closes the
+    question.
     """
     for number in range(4):
         project.task(f"t{number}", "say Done.")  # 0.25 USD and 10 tokens each
     with project.start(*WORK, "--drain", "--day-usd", "0.3") as worker:
-        (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
+        question = next_question(project)
         assert "of the queue fixes use more than 0.30 USD on " in question.question
         assert project.store.counts().queues["fixes"].done == 2
         project.store.answer(question.question_id, "allow")
-        (question,) = until(lambda: project.store.questions(open=True).questions, "the next question")
+        question = next_question(project)
         assert "more than 0.60 USD" in question.question
         assert project.store.counts().queues["fixes"].done == 3
         worker.terminate()
-        said = worker.communicate(timeout=60)[1]
-    assert said.count("Nothing more is claimed until the next day") == 2
+        stderr = worker.communicate(timeout=60)[1]
+    assert stderr.count("Nothing more is claimed until the next day") == 2
 
-    with project.start(*WORK, "--drain", "--day-usd", "9", "--day-tokens", "30") as worker:
-        question = until(lambda: project.store.questions(open=True).questions[1:], "the question")[0]
-        assert "more than 30 tokens" in question.question
-        project.store.answer(question.question_id, "allow")
-        assert worker.wait(60) == 0
+    with draining(project, Agents(AGENT), budgets={"fixes": Budget(day_usd=9, day_tokens=30)}):
+        project.store.answer(next_question(project, "more than 30 tokens").question_id, "allow")
     assert project.store.questions(open=True).questions == []
     counts = project.store.counts().queues
     assert (counts["fixes"].done, counts["agent-limits"].done) == (4, 3)
 
 
-def test_a_limit_counts_for_all_who_use_the_account(project: Project) -> None:
-    """Workers of that account wait until its pause ends; those of another one go on."""
+def test_a_usage_limit_pauses_every_worker_of_the_account(project: Project) -> None:
+    """Workers of that account wait until the pause ends, while workers of another account continue."""
     project.task("limited", "stop API Error: 429 Too Many Requests")
-    project.run(*WORK, "--once", "--account", "shared")
-    assert "at its account's limit until" in project.run("top")
-    with project.start(*WORK, "--once", "--account", "shared") as waits:
+    invoke(project, *WORK, "--once", "--account", "shared")
+    assert "at its account's limit until" in invoke(project, "top")
+    with draining(project, Agents(AGENT, account="shared")):
         project.task("plain", "say Done.")
         assert "done: plain" in project.run(*WORK, "--once", "--account", "spare")
         project.task("later", "say Done.")
+        project.store.cancel("limited", "No longer needed.")
         project.store.pause_starts("agent-limits", 0, resource="account:shared")
-        assert "done: later" in waits.communicate(timeout=60)[1]
+    assert project.store.task("later").state == "done"
 
 
-def test_files_of_other_tasks(project: Project) -> None:
-    """Git refuses to commit what another task has alone, and says whose it is. The user's own hook runs, too.
-    The same counts for what an agent leaves uncommitted, and not for other repositories.
+def test_path_locks(project: Project) -> None:
+    """A commit of files that another task has locked is rejected, and the error names that task.
+
+    The locks also apply to uncommitted changes, but not to other repositories. The user's hook still runs.
     """
     hook = project.path / ".git" / "hooks" / "pre-commit"
     hook.write_text("#!/bin/sh\ntouch hook-ran\n")
@@ -155,7 +174,7 @@ def test_files_of_other_tasks(project: Project) -> None:
         f"run {elsewhere}",
         "say Done.",
     )
-    project.run(*WORK, "--once", "--allow", "execute")
+    invoke(project, *WORK, "--once", "--allow", "execute")
     (output,) = project.outputs("commits")
     assert isinstance(output, dict), output
     assert output["files"] == ["a.txt", "hook-ran", "refused"]
@@ -163,168 +182,169 @@ def test_files_of_other_tasks(project: Project) -> None:
 
     brief = {"script": "> write a.txt three\n> run mkdir src\n> write src/c.txt four"}
     project.store.enqueue(queue="fixes", kind="code", brief=brief, task_id="leaves", alone=["path:src"])
-    project.run(*WORK, "--once", "--allow", "execute")
+    invoke(project, *WORK, "--once", "--allow", "execute")
     assert "a.txt is not in src, which is all that this task may change" in project.outputs("leaves")[0]
 
 
-def test_work_that_takes_longer_than_a_lease(project: Project) -> None:
-    """The conversation goes on under the next lease, and no failure is counted."""
+def test_work_that_outlasts_a_lease(project: Project) -> None:
+    """The conversation continues under the next lease, and no failure is counted."""
     project.store.define_queue("fixes", lease_seconds=4)
     project.task("long", "write a.txt one", "think", "say Thought it through.")
-    project.run(*WORK, "--drain")
+    invoke(project, *WORK, "--drain")
     (output,) = project.outputs("long")
     assert (output["answer"], output["files"]) == ("Thought it through.", ["a.txt"])
     assert project.store.task("long").attempts == 2
 
 
-def test_what_ends_with_a_task(project: Project) -> None:
-    """A task is cancelled, and a worker is killed: all that their agents have started ends, at the latest
-    when the next worker begins, and what they had written is on their branches.
+def test_processes_end_with_their_task(project: Project) -> None:
+    """Cancelling a task ends its agent's processes and saves its work on the branch.
+
+    If the worker is killed instead, the next worker ends the processes that remain.
     """
     project.task("stuck", "write a.txt one", "leave 600", "hang began")
-    folder = project.path / ".tessera" / "worktrees"
+
+    def began(name: str) -> bool:
+        return (project.worktree_path(name) / "began").exists()
 
     with project.start(*WORK) as worker:
-        until(lambda: (folder / "stuck+1" / "began").exists(), "the agent to be at work")
+        until(lambda: project.worktrees() and began("stuck+1"), "the agent to start")
         assert len(project.running()) == 2
-        project.store.cancel("stuck", "It is not wanted any more.")
+        project.store.cancel("stuck", "No longer needed.")
         until(lambda: not project.running(), "the agent's processes to end")
         until(lambda: project.holds("tessera/stuck/1:a.txt"), "its work to be saved")
 
         project.task("killed", "write b.txt one", "leave 600", "hang began")
-        until(lambda: (folder / "killed+1" / "began").exists(), "the next one to be at work")
+        until(lambda: began("killed+1"), "the next agent to start")
         worker.kill()
     project.store.enqueue(queue="fixes", kind="after", brief={"script": "> say Done."})
-    until(
-        lambda: len(project.running()) == 1, "the agent's group to end with the worker"
-    )  # not what has left it
-    project.run(*WORK, "--once", "--kind", "after")
+    # The process that left the agent's process group survives.
+    until(lambda: len(project.running()) == 1, "the agent's process group to end with the worker")
+    invoke(project, *WORK, "--once", "--kind", "after")
     assert project.running() == []
 
 
-def test_an_error_of_codex_is_no_answer(project: Project, tmp_path: Path) -> None:
-    """Its adapter tells errors as words without an id, and ends the turn as usual."""
+def test_a_codex_error_fails_the_attempt(project: Project, tmp_path: Path) -> None:
+    """Codex's adapter reports an error as a message without an id, and then ends the turn normally."""
     for name in ("codex", "codex-acp"):
         program = tmp_path / "bin" / name
         program.parent.mkdir(exist_ok=True)
         program.write_text(f"#!/bin/sh\nexec {AGENT}\n")
         program.chmod(0o755)
     project.env["PATH"] = f"{tmp_path / 'bin'}:{project.env['PATH']}"
-    project.task("heard", "say Forty-two.")
-    project.task("unheard", "say Let me see.", "fail The model does not answer.")
+    project.task("answered", "say Forty-two.")
+    project.task("unanswered", "say Let me see.", "fail The model is not responding.")
     for _ in range(2):
-        project.run("work", "fixes", "--worker", "w", "--agent", "codex", "--once")
-    assert project.outputs("unheard") == ["The model does not answer."]
-    assert project.outputs("heard")[0]["answer"] == "Forty-two."
+        invoke(project, "work", "fixes", "--worker", "w", "--agent", "codex", "--once")
+    assert project.outputs("unanswered") == ["The model is not responding."]
+    assert project.outputs("answered")[0]["answer"] == "Forty-two."
 
 
-def test_what_is_refused(project: Project, tmp_path: Path) -> None:
-    """A mistake in the set-up costs no task an attempt, and the message says what to do."""
+def test_setup_errors(project: Project, tmp_path: Path) -> None:
+    """A set-up mistake counts against no task, and the message says how to fix it."""
     project.task("plain", "say Done.")
     work = ("work", "fixes", "--worker", "w", "--drain")
-    assert "must start with a kind of action" in project.run(*work, "--agent", AGENT, "--allow", "git", code=1)
-    assert "is not installed, or not in the PATH" in project.run(*work, "--agent", "nonesuch", code=1)
-    assert "ended before it had answered: exit code 3" in project.run(
-        *work, "--agent", "sh -c 'exit 3'", code=1
+    assert "must start with a kind of action" in invoke(
+        project, *work, "--agent", AGENT, "--allow", "git", code=1
+    )
+    assert "is not installed, or not in the PATH" in invoke(project, *work, "--agent", "nonesuch", code=1)
+    assert "exited during start-up: exit code 3" in invoke(
+        project, *work, "--agent", "sh -c 'exit 3'", code=1
     )
     logged_out = ("--agent", f"env SCRIPTED_LOGGED_OUT=1 {AGENT}")
-    assert "is not logged in: start it once by hand" in project.run(*work, *logged_out, code=1)
+    assert "is not logged in: start it once by hand" in invoke(project, *work, *logged_out, code=1)
     (tmp_path / "elsewhere").mkdir()
     elsewhere = ("--agent", AGENT, "--repository", str(tmp_path / "elsewhere"))
-    assert "is in no git repository" in project.run(*work, *elsewhere, code=1)
+    assert "is not in a git repository" in invoke(project, *work, *elsewhere, code=1)
     assert project.store.task("plain").failures == 0
 
 
-def test_the_budget_of_a_queue(project: Project) -> None:
-    """It counts for all days, and holds back no other queue of the worker."""
+def test_total_budget_of_a_queue(project: Project) -> None:
+    """The budget covers all days, and does not block the worker's other queues."""
     project.store.define_queue("docs")
     for name in ("one", "two"):
         project.task(name, "say Done.")
     with project.start(*WORK, "--also", "docs", "--budget", "fixes.tokens=10"):
-        (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
-        assert question.question == "May the agents of the queue fixes use more than 10 tokens in all?"
+        question = next_question(project)
+        assert question.question == "May the agents of the queue fixes use more than 10 tokens in total?"
         project.task("other", "say Done.", queue="docs")
-        until(lambda: project.outputs("other"), "the other queue to go on")
+        until(lambda: project.outputs("other"), "the other queue to continue")
         assert project.store.task("two").attempts == 0
 
 
-def test_costs_without_a_result(project: Project) -> None:
-    """What an agent has spent counts though it crashes, so a task is not tried again beyond its budget."""
-    project.task("dear", "cost 1.5", "crash always")
-    with project.start(*WORK, "--task-usd", "2"):
-        (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
+def test_costs_of_a_crashed_attempt(project: Project) -> None:
+    """The cost of a crashed attempt counts, so retries do not exceed the budget."""
+    project.task("costly", "cost 1.5", "crash always")
+    for _ in range(2):
+        invoke(project, *WORK, "--once", "--task-usd", "2")
+    question = next_question(project)
     assert question.question == "May the agent spend more than 2.00 USD on this task?"
-    assert project.store.task("dear").failures == 1
-    assert project.store.jobs("dear").jobs[0].cost_usd == 1.5
+    assert project.store.task("costly").failures == 1
+    assert project.store.jobs("costly").jobs[0].cost_usd == 1.5
 
 
-def test_the_same_failure_again_and_again(project: Project) -> None:
-    """A worker slows down, then stops and asks, before the whole queue has died."""
+def test_repeated_failures_stop_the_worker(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The worker asks a person before the same error dead-letters the whole queue."""
+    monkeypatch.setattr(failure_streak, "BACKOFF_SECONDS", 0)
     project.store.define_queue("fixes", max_attempts=1)
     for number in range(5):
         project.task(f"t{number}", "crash always")
     project.task("spared", "say Done.")
-    with project.start(*WORK, "--drain") as worker:
-        (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
+    with draining(project, Agents(AGENT)):
+        question = next_question(project)
         assert "5 tasks in a row have failed with: exit code 1: scripted: out of memory" in question.question
         assert project.store.task("spared").attempts == 0
         project.store.answer(question.question_id, "allow")
-        assert worker.wait(60) == 0
     assert project.store.task("spared").state == "done"
-    fourth, fifth = (instant_us(project.store.task(name).updated_at) for name in ("t3", "t4"))
-    assert fifth - fourth > 4_000_000
 
 
 def test_a_conversation_stays_with_its_program(project: Project) -> None:
-    """Also if the worker of another program claims it after the answer. Its own rules and budget count."""
+    """Another program's worker resumes it with the original program, rules and budget."""
     project.task("asks", "run echo one > a.txt", "run echo two > b.txt", "cost 3", "say Ran them.")
-    project.run(*WORK, "--once")
-    own = json.dumps({"program": AGENT, "task_usd": 2})
-    other = ("work", "fixes", "--worker", "other", "--agent", "false", "--allow", "all", "--resume", own)
+    invoke(project, *WORK, "--once")
+    original = json.dumps({"program": AGENT, "task_usd": 2})
+    other = ("work", "fixes", "--worker", "other", "--agent", "false", "--allow", "all", "--resume", original)
     for asked in ("echo two", "more than 2.00 USD"):
         project.store.resume("asks", "allow")
-        assert asked in project.run(*other, "--once")
+        assert asked in invoke(project, *other, "--once")
     assert project.worktrees() == ["asks+1"]
 
 
 def test_failures_of_a_plain_command(project: Project) -> None:
-    """Neither a repository without a commit nor talk of limits keeps the next attempt from running. An agent
-    program's own words about its account do.
-    """
+    """A nested empty repository and a mention of status 429 are ordinary failures. A usage limit is not."""
     project.task("a")
     plain = ("work", "fixes", "--worker", "w", "--once", "--worktree", "--", "sh", "-c")
-    project.run(*plain, "git init --quiet app")
-    project.run(*plain, "echo 'test_client: expected 429 Too Many Requests' >&2; exit 1")
+    invoke(project, *plain, "git init --quiet app")
+    invoke(project, *plain, "echo 'test_client: expected 429 Too Many Requests' >&2; exit 1")
     assert "test_client" in project.outputs("a")[1]
-    assert "a limit of its account" in project.run(*plain, "echo 'API Error: 429' >&2; exit 1")
+    assert "its account's usage limit" in invoke(project, *plain, "echo 'API Error: 429' >&2; exit 1")
     assert project.store.task("a").failures == 2
-    assert "a+1" in project.run("down", "--undo")
+    assert "a+1" in invoke(project, "down", "--undo")
 
 
-def test_dependencies_behind_a_conflict(project: Project) -> None:
-    """The agent is told which of them it has yet to merge."""
+def test_dependencies_after_a_conflict(project: Project) -> None:
+    """The prompt lists the dependencies that the agent still has to merge."""
     for name in "abc":
         project.task(name)
     project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="d", depends_on=list("abc"))
-    project.run("work", "fixes", "--worker", "w", "--drain", "--worktree", "--", "tee", "prompt.txt")
+    invoke(project, "work", "fixes", "--worker", "w", "--drain", "--worktree", "--", "tee", "prompt.txt")
     assert f"this task needs:\n- {project.outputs('c')[0]['commit']}" in project.outputs("d")[0]["answer"]
 
 
-def test_no_stash(project: Project) -> None:
-    """An agent's changes stay in its worktree. The user's stash stays too, and so does git's own upkeep."""
+def test_git_stash_is_rejected(project: Project) -> None:
+    """The agent's changes stay in its worktree, the user's stash is intact, and `git pack-refs` works."""
     (project.path / "README").write_text("Mine.\n")
     project.git("stash")
-    project.task("stashes", "write README theirs", "run ! git stash 2> said", "run git pack-refs --all")
-    project.run(*WORK, "--once", "--allow", "execute")
+    project.task("stashes", "write README theirs", "run ! git stash 2> error", "run git pack-refs --all")
+    invoke(project, *WORK, "--once", "--allow", "execute")
     (output,) = project.outputs("stashes")
     assert "+theirs" in output["diff"]
     assert "+Tessera refuses git stash" in output["diff"]
     assert project.git("show", "stash:README") == "Mine."
 
 
-def test_a_stuck_agent(project: Project) -> None:
-    """One that does nothing under a second lease either has failed."""
+def test_a_stuck_agent_fails(project: Project) -> None:
+    """The attempt fails if the agent does nothing for the whole of a second lease."""
     project.store.define_queue("fixes", lease_seconds=4, max_attempts=1)
     project.task("stuck", "think", "think")
-    project.run(*WORK, "--drain")
+    invoke(project, *WORK, "--drain")
     assert "seems stuck" in project.outputs("stuck")[0]

@@ -1,7 +1,8 @@
-"""Permission rules, the recognition of usage limits, and the order of fallbacks."""
+"""Permission rules, usage limits, the order of fallbacks, and the backoff after repeated failures."""
 
 from __future__ import annotations
 
+import asyncio
 from datetime import UTC
 from pathlib import Path
 
@@ -9,10 +10,14 @@ import pytest
 from acp.schema import ToolCallUpdate
 
 from tessera.core.timestamps import instant_us
+from tessera.library import Tessera
 from tessera.swarm.config import Agents, Fallback
+from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.choices import choices_of, pick
 from tessera.swarm.runners.permissions import Request, Rules, request_of
 from tessera.swarm.runners.usage_limits import is_limit, limited_until
+from tessera.swarm.spec import WorkerSpec
+from tessera.testing import World
 
 NOW = "2026-12-24T18:30"
 
@@ -111,3 +116,17 @@ def test_a_fallback_inherits_settings_only_from_the_same_program() -> None:
 def test_order_of_fallbacks(retries: int, paused: tuple[str, ...], index: int | None) -> None:
     """Each retry moves down the list, and entries whose account is paused are skipped."""
     assert pick(CHOICES, retries, paused) == (None if index is None else CHOICES[index])
+
+
+def test_backoff_after_repeated_failures(store: Tessera, world: World) -> None:
+    """From the third task that fails with the same error, the worker waits 2 seconds, then 4."""
+    spec = WorkerSpec("w", ".", ("q",), Agents("claude"))
+    limits = AgentLimits(store, spec, lambda _: None, world.runtime())
+    for number, expected_seconds in enumerate((0, 0, 2, 4)):
+        limits.failed(f"t{number}", "out of memory")
+        limits.invalidate()
+        seconds = 0
+        while asyncio.run(limits.may_claim()) != ["q"]:
+            world.pass_seconds(1)
+            seconds += 1
+        assert seconds == expected_seconds

@@ -1,0 +1,49 @@
+"""Run workers in the test's own process, which saves loading the Agent Client Protocol SDK for each one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import chdir, contextmanager
+from typing import Any
+
+from click.testing import CliRunner
+
+from tessera.cli.main import main
+from tessera.cli.workers.reporter import TerminalReporter
+from tessera.swarm.config import Agents
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.workers import agent_worker
+from tessera.worker import Worker
+from tests.swarm.project import Project
+
+
+def invoke(project: Project, *args: str, code: int = 0) -> str:
+    """Run a `tessera` command in the checkout, assert its exit code, and return its output."""
+    with chdir(project.path):
+        result = CliRunner().invoke(main, args, env=project.env, catch_exceptions=False)
+    assert result.exit_code == code, result.output
+    return result.output
+
+
+@contextmanager
+def worker_for(project: Project, agents: Agents, messages: list[str], **settings: Any) -> Iterator[Worker]:
+    """Yield a worker for the queue `fixes` that appends its messages to a list. `settings` go to the spec."""
+    settings = {"queues": ("fixes",), "lands": False, "poll_seconds": 0.05, **settings}
+    spec = WorkerSpec("w", str(project.path), agents=agents, **settings)
+    env, reporter = {"TESSERA_STORE": project.env["TESSERA_STORE"]}, TerminalReporter(quiet=True)
+    with agent_worker(spec, project.store, env, messages.append, reporter, breaker=None) as worker:
+        yield worker
+
+
+@contextmanager
+def draining(project: Project, agents: Agents, **settings: Any) -> Iterator[list[str]]:
+    """Run a worker in a thread and yield its messages. At the end, wait until it has drained its queues."""
+    messages: list[str] = []
+    with worker_for(project, agents, messages, **settings) as worker, ThreadPoolExecutor(1) as pool:
+        running = pool.submit(worker.run, drain=True)
+        try:
+            yield messages
+            running.result(120)
+        finally:
+            worker.stop(at_once=True)
