@@ -14,21 +14,18 @@ from tests.system.agents.scripts import say
 
 IS_LONG = os.environ.get("TESSERA_LONG") == "1"
 SECOND_OPENCODE_MODEL = json.dumps({"provider": {"scripted": {"models": {"second": {}}}}})
+# For each program: the `model` setting, and how the model's name in a request starts.
+MODELS = {
+    "claude": ("haiku", "claude-haiku-"),
+    "codex": ("gpt-5.5", "gpt-5.5"),
+    "opencode": ("scripted/second", "second"),
+}
 
 
-@pytest.mark.parametrize(
-    ("program", "setting", "requested"),
-    [
-        ("claude", "haiku", "claude-haiku-"),
-        ("codex", "gpt-5.5", "gpt-5.5"),
-        ("opencode", "scripted/second", "second"),
-    ],
-    ids=["claude", "codex", "opencode"],
-)
-def test_requests_name_the_configured_model(
-    home: Home, model: Model, program: str, setting: str, requested: str
-) -> None:
+@pytest.mark.parametrize("program", MODELS if IS_LONG else ["claude", "codex"])
+def test_requests_name_the_configured_model(home: Home, model: Model, program: str) -> None:
     """The checkpoint and the job record the model of the request, even if the setting is an alias."""
+    setting, requested = MODELS[program]
     work = ("tessera", "work", program, "--worker", "w", "--agent", program, "--once", "--model")
     identity = ("-c", "user.name=Ann", "-c", "user.email=ann@example.org")
     home.run("git", *identity, "commit", "--allow-empty", "-m", "Start")
