@@ -305,15 +305,17 @@ class AsyncVerbs:
         return await self._call("cancel", task_id=task_id, reason=reason)
 
     async def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
-        """Retry a dead task by creating a successor: a new task that replaces the dead one in its workflow.
+        """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
-        A warning is logged for each parent or dependent task that no longer waits for the result. A warning
-        is also logged if a child or dependency of the successor has failed too. Requires admin permission.
+        Logs a warning if a parent or dependent task has stopped waiting for the result. Also logs one if the
+        successor has a failed child or dependency. Requires admin permission.
 
         Args:
             task_id: The dead task's id.
-            downstream: Also requeue the parent and dependent tasks that died for lack of this task's result.
-            from_scratch: Start the successor without the dead task's children, resume inputs and checkpoint.
+            downstream: Also requeue the parent and dependent tasks that died because this task gave no
+                result.
+            from_scratch: Restart from the beginning. The successor does not inherit the dead task's
+                checkpoint, its children, or the inputs that it was resumed with.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -682,8 +684,8 @@ class AsyncVerbs:
         Args:
             task_id: The parked task's id.
             input: Any JSON value.
-            park: The task's `parks` value (how often it has been parked) at the time you read the question.
-                Pass this to avoid answering a later question by mistake.
+            park: The value of `task.parks` when you read the question. It counts how often the task has
+                been parked, so passing it keeps you from answering a later question by mistake.
 
         Returns:
             The resumed task.
@@ -815,7 +817,7 @@ class AsyncVerbs:
     async def jobs(
         self, task_id: str | None = None, *, limit: int = 100, after: str | None = None
     ) -> models.Jobs:
-        """List one page of model jobs, oldest first.
+        """List one page of model jobs (recorded LLM calls), oldest first.
 
         Args:
             task_id: Only this task's jobs.
@@ -1859,7 +1861,7 @@ class AsyncVerbs:
             topic_id: The log topic that receives the role's claims. Defaults to a new topic in the store's
                 own log. A role's topic cannot be changed later.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: The accounts whose messages in the topic are valid.
+            accounts: The accounts to trust. Messages that other accounts post to the topic are ignored.
 
         Returns:
             The role.
@@ -2102,7 +2104,7 @@ class AsyncVerbs:
     async def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of messages from the log topic that receives a role's claims.
+        """Read one page of a role's claim log (its topic).
 
         The messages have the format that a Hedera mirror node returns.
 
@@ -2123,7 +2125,7 @@ class AsyncVerbs:
         )
 
     async def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret that is used to conceal a workspace's ids in the log of lite claims.
+        """Get the secret that hides a workspace's ids from people who read the claim log.
 
         Args:
             workspace_id: The workspace's id.
@@ -2250,8 +2252,7 @@ class AsyncVerbs:
                 state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
                 kind: Only tasks of this kind.
                 effect_class: Only tasks of this effect class.
-                worker: Only tasks that this worker has leased now, or whose last result this worker
-                    submitted.
+                worker: Only tasks that this worker holds now, or for which it submitted the last result.
                 error: Text that the last error contains, ignoring case.
                 text: Words that occur in the brief, output, error or notes.
                 cause: The `cause` of a group returned by `failures`.
@@ -2498,16 +2499,17 @@ class AsyncVerbs:
     async def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        If the change requeued tasks, the new tasks are cancelled, unless they have been claimed. If it
-        cancelled tasks, they are requeued. Dismissals and edits are reverted. The undo uses several
+        Tasks that the change created by requeuing are cancelled, unless a worker has claimed them. Tasks that
+        the change cancelled are requeued. Dismissals and edits are reverted. The undo uses several
         transactions.
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored` (edits reverted)
-            tasks, and the reason for each skipped task in `passed_over`.
+            The tasks that the undo `cancelled` or `requeued`. `recalled` lists the tasks that are no longer
+            dismissed, and `restored` lists those whose edits were reverted. `passed_over` gives the reason
+            for each skipped task.
         """
         done = await self.change(change_id)
         cancellation = await self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)
@@ -2532,7 +2534,7 @@ class AsyncVerbs:
         """List the workers that hold a lease now, and the workers whose lease expired within the last hour.
 
         Returns:
-            The workers, sorted by name, each with its leased tasks and the time at which each was claimed.
+            The workers, sorted by name. Each lists the tasks that it holds and when it claimed them.
         """
         page = await self.workers_page()
         found = page.workers
@@ -2644,15 +2646,15 @@ class AsyncVerbs:
                 return removed
 
     async def removed_task(self, task_id: str, size: int | None = None) -> models.RemovedTaskView:
-        """Get the receipts of a task that retention has removed, with a proof for each.
+        """Get the receipts of a task that was deleted when its retention period ended.
 
-        The receipts of removed tasks are kept in a Merkle tree whose root hash is signed. A proof shows that
-        its receipt is in that tree.
+        The receipts of deleted tasks are kept in a Merkle tree with a signed root hash. Each receipt comes
+        with a proof that it is in that tree.
 
         Args:
             task_id: The removed task's id.
-            size: Build the proofs for an earlier root: the one signed when the tree held this many receipts.
-                Defaults to the current root.
+            size: Build the proofs for the tree as it was when it held this many receipts. Defaults to the
+                current tree.
 
         Returns:
             The receipts with their inclusion proofs, the signed root and the public key.
@@ -2714,11 +2716,12 @@ class AsyncVerbs:
             finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
                 that call while the response's `left` is True.
             queues: The queues that `finish` applies to. Defaults to all.
-            conflicts: The `conflicts` returned by earlier calls.
+            conflicts: The `conflicts` returned by earlier calls: names that the store already uses for
+                different data.
 
         Returns:
-            The numbers of `imported` and already `known` entries, and the reason for each skipped entry in
-            `passed_over`.
+            A summary. `imported` counts the new entries, and `known` counts those that the store already had.
+            `passed_over` gives the reason for each skipped entry.
         """
         optional = {} if queues is None else {"queues": list(queues)}
         if conflicting := list(conflicts):
