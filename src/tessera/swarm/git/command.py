@@ -105,10 +105,11 @@ class Git:
         """
         settings = _OVERRIDES if hooks else (*_OVERRIDES, _NO_HOOKS)
         argv = ["git", *(word for setting in settings for word in ("-c", setting)), *self._location(), *args]
+        name = next(word for word in args if not word.startswith("-") and "=" not in word)
         for attempt in range(1, LOCK_TRIES + 1):
             result = self._execute(argv, stdin, {**self.env, **(env or {})}, timeout, pass_fds)
             if result is None:
-                raise GitError(f"git {args[0]} did not finish within {timeout:g} seconds")
+                raise GitError(f"git {name} did not finish within {timeout:g} seconds")
             code = result.returncode
             if code in exit_codes:
                 return result.stdout
@@ -121,7 +122,7 @@ class Git:
             real_runtime().sleep(LOCK_RETRY_SECONDS)
             if attempt > 1:
                 self.on_locked()
-        raise GitError(error or f"git {args[0]} exited with code {code}")
+        raise GitError(error or f"git {name} exited with code {code}")
 
     def text(self, *args: str, **options: Any) -> str:
         """Run a command and return its stdout as text, without trailing newlines."""
@@ -161,11 +162,15 @@ class Git:
         """Return True if a boolean git setting is true."""
         return self.text("config", "--type=bool", "--get", setting, exit_codes=(0, 1)) == "true"
 
-    def fetch(self, source: str | Path, *refspecs: str) -> None:
-        """Fetch objects from a remote or a local repository. Update only the refs that `refspecs` name."""
+    def fetch(self, source: str | Path, *refspecs: str, reflog: bool = False) -> None:
+        """Fetch objects from a remote or a local repository. Update only the refs that `refspecs` name.
+
+        With `reflog`, these refs get a reflog even if they are not branches.
+        """
         is_local = isinstance(source, Path)
         self.run(
             *("-c", "protocol.version=2", *(("-c", "protocol.file.allow=always") if is_local else ())),
+            *(("-c", "core.logAllRefUpdates=always") if reflog else ()),
             *("fetch", "--quiet", "--no-tags", "--no-prune", "--no-write-fetch-head", "--refmap="),
             *(("--update-shallow",) if is_local else ()),
             *("--", str(source), *refspecs),

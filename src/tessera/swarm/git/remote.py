@@ -8,8 +8,10 @@ so they start no CI run and appear in no branch list.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection
-from contextlib import suppress
+import re
+import threading
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
@@ -20,7 +22,14 @@ from tessera.swarm.git.command import NETWORK_SECONDS, GitError
 
 WORK_REFS: Final = "refs/tessera/work/"
 FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
+WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those beyond its limit
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
+_URL_SECRETS: Final = re.compile(r"(?<=://)[^/\s]*@|(?<=\S)\?[\w-]+=[^\s'\"]*")  # user, password and query
+_CANNOT_CONNECT: Final = re.compile(r"^(fatal: |git \S+ did not finish)", re.MULTILINE)
+
+
+class PushRejected(GitError):
+    """The remote or the user's `pre-push` hook has rejected a push."""
 
 
 def is_configured(checkout: Checkout, name: str) -> bool:
@@ -44,16 +53,19 @@ class Remote:
         self._is_configured = is_configured(checkout, name)
         # A URL can contain a token, which must not appear in messages.
         self.label = name if self._is_configured else "the remote"
+        self.argument = _URL_SECRETS.sub("", name)  # for commands that the user should run
+        self._work_fetches = threading.Semaphore(WORK_FETCHES_MAX)
 
     def fetch(self, branch: str) -> str | None:
         """Fetch a branch and return its commit, or None if the remote does not have the branch.
 
         The user's remote-tracking branch is not updated. Raise `GitError` if the remote is unreachable.
         """
-        ref = FETCHED_REFS + hashlib.sha256(f"{self.name} {branch}".encode()).hexdigest()[:12]
+        ref = self._fetched_ref(branch)
         with locked(self._clone.state / "fetch.lock"):
             try:
-                self._git.fetch(self.name, f"+{HEADS}{branch}:{ref}")
+                with _hiding_credentials():
+                    self._git.fetch(self.name, f"+{HEADS}{branch}:{ref}", reflog=True)
             except GitError as error:
                 if "couldn't find remote ref" in str(error):
                     return None
@@ -67,19 +79,37 @@ class Remote:
         """Move the remote's branch to a commit of the clone. The user's `pre-push` hook runs.
 
         Without `replacing`, the push must be a fast-forward. With it, the branch must be at that commit.
+        Raise `PushRejected` if the push is rejected, and `GitError` if the remote is unreachable.
         """
         self._clone.export_commit(commit)
         force = [f"--force-with-lease={HEADS}{branch}:{replacing}"] if replacing else []
         refspec = f"{commit}:{HEADS}{branch}"
-        self._git.run(*_PUSH, *force, "--", self.name, refspec, hooks=True, timeout=NETWORK_SECONDS)
+        try:
+            with _hiding_credentials():
+                self._git.run(*_PUSH, *force, "--", self.name, refspec, hooks=True, timeout=NETWORK_SECONDS)
+        except GitError as error:
+            if _CANNOT_CONNECT.search(str(error)):
+                raise
+            raise PushRejected(error) from None
+        with locked(self._clone.state / "fetch.lock"):
+            self._git.succeeds("update-ref", "--create-reflog", self._fetched_ref(branch), commit)
 
-    def dropped_commits(self, branch: str, local: str, remote: str) -> bool:
-        """Return True if the local branch has commits that the remote's branch once had and has lost."""
-        tracking = f"refs/remotes/{self.name}/{branch}"
-        if not self._is_configured or self._git.resolve(tracking) is None:
-            return False
-        last_shared = self._git.text("merge-base", "--fork-point", tracking, local, exit_codes=(0, 1))
-        return bool(last_shared) and not self._git.is_ancestor(last_shared, remote)
+    def last_dropped_commit(self, branch: str, local: str, remote: str) -> str | None:
+        """Return the newest commit of the local branch that the remote's branch once had and has lost."""
+        tracking = [f"refs/remotes/{self.name}/{branch}"] if self._is_configured else []
+        for ref in (*tracking, self._fetched_ref(branch)):
+            if self._git.resolve(ref) is not None:
+                shared = self._git.text("merge-base", "--fork-point", ref, local, exit_codes=(0, 1))
+                if shared and not self._git.is_ancestor(shared, remote):
+                    return shared
+        return None
+
+    def explain_dropped_commit(self, branch: str, commit: str) -> str:
+        """Tell the user how to remove the result of `last_dropped_commit` from the local branch."""
+        return (
+            f"it has commits that were removed from {branch} on {self.label}. To remove them here too, run:"
+            f" git rebase --onto {self._fetched_ref(branch)} {commit[:12]} {branch}"
+        )
 
     def track(self, branch: str, commit: str) -> None:
         """Update the remote-tracking branch, as `git pull` would have when it fetched `commit`."""
@@ -90,13 +120,14 @@ class Remote:
 
     def push_work(self, commit: str) -> None:
         """Make a finished commit of the user's repository available to other machines."""
-        if any((self._checkout.common_dir / "lfs" / "objects").glob("*")):  # done by `pre-push` otherwise
-            self._git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
-        self._git.run(*_PUSH, "--", self.name, f"{commit}:{WORK_REFS}{commit}", timeout=NETWORK_SECONDS)
+        with _hiding_credentials():
+            if any((self._checkout.common_dir / "lfs" / "objects").glob("*")):  # `pre-push` does not run
+                self._git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
+            self._git.run(*_PUSH, "--", self.name, f"{commit}:{WORK_REFS}{commit}", timeout=NETWORK_SECONDS)
 
     def fetch_work(self, commit: str) -> bool:
         """Fetch a commit that another machine has pushed. Return False if that fails."""
-        with suppress(GitError):
+        with self._work_fetches, suppress(GitError):
             self._git.fetch(self.name, WORK_REFS + commit)
         return self._clone.import_commit(commit)
 
@@ -105,3 +136,16 @@ class Remote:
         refspecs = [f":{WORK_REFS}{commit}" for commit in commits]
         if refspecs:
             self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
+
+    def _fetched_ref(self, branch: str) -> str:
+        """Return the ref whose reflog records where the remote's branch has been."""
+        return FETCHED_REFS + hashlib.sha256(f"{self.name} {branch}".encode()).hexdigest()[:12]
+
+
+@contextmanager
+def _hiding_credentials() -> Iterator[None]:
+    """Remove credentials from the URLs in git's errors, which end up in logs and questions."""
+    try:
+        yield
+    except GitError as error:
+        raise GitError(_URL_SECRETS.sub("", str(error))) from None

@@ -94,7 +94,8 @@ class Repository:
             return local
         assert self.remote is not None
         is_ahead = self.clone.git.is_ancestor(remote, local)
-        return local if is_ahead and not self.remote.dropped_commits(self.target, local, remote) else remote
+        has_dropped = is_ahead and self.remote.last_dropped_commit(self.target, local, remote)
+        return local if is_ahead and not has_dropped else remote
 
     def replaces_remote(self, local: str, remote: str) -> bool:
         """Return True if `force` is set and the user has rewritten commits that the remote still has."""

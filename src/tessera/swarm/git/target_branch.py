@@ -6,6 +6,7 @@ Why: docs/decisions/swarm.md#git-may-be-killed-too
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -18,9 +19,10 @@ from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
 from tessera.swarm.git import stale_locks
 from tessera.swarm.git.checkout import HEADS, Checkout
-from tessera.swarm.git.command import Git, GitError, GitKilled
+from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError, GitKilled
 
 FILES_SHOWN_MAX: Final = 10
+_REFUSED: Final = re.compile(r"^Aborting$|\.lock'", re.MULTILINE)  # git has not written any file
 
 
 class Move(Struct, frozen=True):
@@ -77,10 +79,9 @@ class TargetBranch:
             if git.resolve(HEADS + self.name) != before:  # a merge would restore commits that were reset away
                 return f"{self.name} has moved"
             directory = self._checkout.checked_out_in(self.name)
+            move = Move(self.name, str(directory) if directory else None, before, after)
             with atomic_write(self._journal) as file:
-                file.write(
-                    msgspec.json.encode(Move(self.name, str(directory) if directory else None, before, after))
-                )
+                file.write(msgspec.json.encode(move))
             try:
                 if directory is None:
                     git.run("update-ref", "-m", "tessera: fast-forward", HEADS + self.name, after, before)
@@ -89,9 +90,14 @@ class TargetBranch:
                         *("-c", f"branch.{self.name}.mergeOptions=", "merge", "--quiet", "--ff-only"),
                         *("--no-overwrite-ignore", after),
                         hooks=True,
+                        timeout=NETWORK_SECONDS,  # for a hook or a download that hangs
                     )
             except GitError as error:
                 obstacle = f"git cannot update {self.name}: {error}"
+                is_unfinished = git.resolve(HEADS + self.name) == before and not _REFUSED.search(str(error))
+                if directory is not None and is_unfinished:
+                    with suppress(GitError):  # git stops halfway if a filter fails or the disk is full
+                        _restore_files(self._checkout.git_in(directory), move)
             self._journal.unlink()
             return obstacle
 
@@ -140,7 +146,8 @@ def _restore_files(git: Git, move: Move) -> None:
             continue
         if status == "A":
             git.run("update-index", "--force-remove", "--", name)
-            file.unlink(missing_ok=True)
+            with suppress(FileNotFoundError, NotADirectoryError):
+                file.unlink()
         else:
             git.succeeds("checkout", "--quiet", move.before, "--", f":(literal){name}")  # fails if sparse
 

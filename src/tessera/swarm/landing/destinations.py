@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Workspace
-from tessera.swarm.git.command import GitError
-from tessera.swarm.git.remote import Remote
+from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.remote import PushRejected, Remote
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.target_branch import TargetBranch
 from tessera.swarm.landing.check import Checker
@@ -50,7 +50,11 @@ class Destination:
             raise Blocked(Kind.CHECKOUT, obstacle)
 
     def advance(self, base: Base, commit: str) -> bool:
-        """Move the target from `base` to a checked commit. Return False if the target has moved meanwhile."""
+        """Move the target from `base` to a checked commit. Return False if the target has changed since."""
+        try:
+            self.require_clear(base.commit, commit)
+        except Blocked:  # the user edited a file during the check; merging again finds the affected branch
+            return False
         self._repository.clone.export_commit(commit)
         obstacle = self._branch.fast_forward(base.commit, commit)
         if obstacle is not None and self._repository.local_target() == base.commit:
@@ -79,37 +83,36 @@ class RemoteDestination(Destination):
         """Fetch, and return the remote's state together with the user's unpushed commits."""
         repository, target = self._repository, self._repository.target
         self._branch.recover()
-        local = (
-            repository.local_target()
-        )  # read first, so that a concurrent landing cannot make it look ahead
+        local = repository.local_target()  # first, so that a concurrent landing cannot make it look ahead
         tip, git = self._fetch(), repository.clone.git
         if tip is None or repository.replaces_remote(local, tip):
             return Base(local, tip)
-        if git.is_ancestor(local, tip):
+        if git.is_ancestor(local, tip) or self._remote.last_dropped_commit(target, local, tip):
             return Base(tip, tip)
-        if self._remote.dropped_commits(target, local, tip):
-            raise Blocked(
-                Kind.CHECKOUT,
-                f"{self._name} was rewritten, and your {target} still has commits that were removed there."
-                f" On {target}, run: git pull --rebase {self._remote.label} {target}",
-            )
         return Base(local if git.is_ancestor(tip, local) else self._merge(tip, local), tip)
 
     def require_clear(self, before: str, after: str) -> None:
         """Do nothing: the user's changes cannot be in the way of a push."""
 
     def advance(self, base: Base, commit: str) -> bool:
-        """Push a checked commit. Return False if the remote has moved, and raise `Failed` if it refuses."""
+        """Push a checked commit. Return False if the remote has moved.
+
+        Raise `Failed` if the commit is rejected, and `Blocked` if the push does not get that far.
+        """
         if base.commit != base.tip and self.base() != base:  # the user may have withdrawn an unpushed commit
             return False
         try:
             self._remote.push(commit, self._repository.target, replacing=base.tip)
         except GitError as error:
             tip = self._fetch()
-            if tip == base.tip:
+            if tip == base.tip and isinstance(error, PushRejected):
                 raise Failed(
-                    f"the push to {self._name} was rejected, so nothing has landed:\n{error}"
+                    f"the push to {self._name} was rejected, so nothing has landed:\n{error}\n"
+                    'If the branch is protected, set into = "agents" under [landing], and open pull requests'
+                    " from that branch. `tessera tasks requeue` retries the landings that have died."
                 ) from error
+            if tip == base.tip:
+                raise Blocked(Kind.REMOTE, f"cannot push to {self._name}: {error}") from error
             if tip is None or not self._repository.clone.git.is_ancestor(commit, tip):
                 return False
         self._follow(commit)
@@ -134,21 +137,32 @@ class RemoteDestination(Destination):
             raise Blocked(Kind.REMOTE, f"cannot fetch {self._name}: {error}") from error
 
     def _follow(self, tip: str) -> None:
-        repository, target = self._repository, self._repository.target
+        """Fast-forward the user's branch, or warn once that this is not possible."""
+        try:
+            warning = self._fast_forward(tip)
+        except (GitError, GitKilled) as error:  # the work has landed nevertheless
+            warning = str(error)
+        if warning is not None and warning != self._last_warning:
+            self._say(f"your {self._repository.target} was not updated: {warning}")
+        self._last_warning = warning or ""
+
+    def _fast_forward(self, tip: str) -> str | None:
+        """Fast-forward the user's branch, or return why that is not possible and what the user can do."""
+        repository, target, remote = self._repository, self._repository.target, self._remote
+        self._branch.recover()
         local, git = repository.local_target(), repository.checkout.git
         if git.is_ancestor(tip, local):
-            return
+            return None
+        if repository.replaces_remote(local, tip):
+            return "you have rewritten it, so the next landing replaces the remote's branch"
         if not git.is_ancestor(local, tip):
-            obstacle: str | None = "it has commits that were not pushed"
-        elif repository.replaces_remote(local, tip):
-            obstacle = "you have reset it"
-        elif (obstacle := self._branch.fast_forward(local, tip)) is None:
-            self._remote.track(target, tip)
-        if obstacle is not None and obstacle != self._last_warning:
-            self._say(
-                f"your {target} was not updated: {obstacle}. Then: git pull {self._remote.label} {target}"
-            )
-        self._last_warning = obstacle or ""
+            if dropped := remote.last_dropped_commit(target, local, tip):
+                return remote.explain_dropped_commit(target, dropped)
+            return "it has unpushed commits, which the next landing merges and pushes"
+        if obstacle := self._branch.fast_forward(local, tip):
+            return f"{obstacle}. Then run: git pull {remote.argument} {target}"
+        remote.track(target, tip)
+        return None
 
     def _merge(self, tip: str, local: str) -> str:
         """Merge the user's unpushed commits with the remote's new ones."""
@@ -160,7 +174,7 @@ class RemoteDestination(Destination):
                     raise Blocked(
                         Kind.CHECKOUT,
                         f"your unpushed commits conflict with {self._name} in {', '.join(conflicts)}."
-                        f" On {target}, run: git pull --rebase {self._remote.label} {target}",
+                        f" On {target}, run: git pull --rebase {self._remote.argument} {target}",
                     )
                 tree = worktree.git.text("write-tree")
             message = f"Merge local commits into {target}\n"

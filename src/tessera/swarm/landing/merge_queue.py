@@ -9,10 +9,11 @@ Why: docs/decisions/swarm.md#the-merge-queue
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.swarm import blockers
@@ -20,6 +21,7 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.landing import tasks
 from tessera.swarm.landing.check import Checker, CheckFailure
 from tessera.swarm.landing.destinations import Base, Destination
@@ -31,6 +33,8 @@ from tessera.swarm.landing.turns import Turns
 from tessera.worker import Failed, Stopped
 
 WAKE_SECONDS: Final = 0.05
+STORE_RETRY_SECONDS: Final = 1.0
+MERGES_KEPT_MAX: Final = 1_000
 RECHECK_SECONDS: Final = 10.0  # the shortest time between two checks of a target that fails by itself
 ALONE_AFTER_FAILURES: Final = 2  # such a branch may be what makes the remote reject its batch
 
@@ -56,10 +60,6 @@ class _Batch:
     def tip(self) -> str:
         return next(reversed(self.tips.values()))
 
-    @property
-    def key(self) -> tuple[object, ...]:
-        return self.base, *(candidate.work.commit for candidate in self.tips)
-
 
 class MergeQueue:
     """A landing target that moves the destination only to commits that have passed the check."""
@@ -84,7 +84,8 @@ class MergeQueue:
         self._results: dict[Candidate, Outcome | Exception | None] = {}  # None while waiting
         self._suspects: list[Candidate] = []  # these have failed the check together
         self._broken: _BrokenTarget | None = None
-        self._passed: _Batch | None = None  # the last batch that passed and has not landed
+        self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
+        self._passed: str | None = None  # the last commit that passed the check and has not landed
 
     def land(self, candidate: Candidate) -> Outcome:
         """Add a branch to the queue, and wait until it has landed or cannot land."""
@@ -103,6 +104,8 @@ class MergeQueue:
             del self._results[candidate]
         if isinstance(result, Exception):
             raise result
+        if isinstance(result, NeedsChanges) and not tasks.is_held(candidate.context):
+            return Postponed()  # a cancelled landing must not start an agent
         return result
 
     def _waiting(self) -> list[Candidate]:
@@ -117,12 +120,12 @@ class MergeQueue:
 
     def _step(self) -> None:
         """Merge and check one batch, then land it or narrow down why it fails."""
-        if not self._suspects:
-            self._turns.wait_for_more(lambda: len(self._waiting()))
-        group = self._waiting()
-        if not group:
-            return
+        group: list[Candidate] = []
         try:
+            if not self._suspects:
+                self._turns.wait_for_more(lambda: len(self._waiting()))
+            if not (group := self._waiting()):
+                return
             if self._turns.other_lander():
                 self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
                 return
@@ -136,18 +139,20 @@ class MergeQueue:
         except (Blocked, Failed, GitError, GitKilled) as error:
             self._suspects = []
             self._decide(group, error)
+        except (Unavailable, RateLimited):  # the store; retry for as long as the leases last
+            self._runtime.sleep(STORE_RETRY_SECONDS)
 
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
         """Conclude the branches that landed before a crash, or as part of another branch."""
-        git, remaining = self._repository.clone.git, []
+        git, landed = self._repository.clone.git, {}
         for candidate in group:
             work = candidate.work
             if base.tip and (commit := provenance.landed_as(git, work.commit, base.tip, *work.bases)):
-                self._destination.forget([work])
-                self._decide([candidate], self._landed(candidate, commit))
-            else:
-                remaining.append(candidate)
-        return remaining
+                landed[candidate] = commit
+        if landed:
+            self._destination.sync_checkout()
+            self._conclude(landed)
+        return [candidate for candidate in group if candidate not in landed]
 
     def _choose(self, waiting: list[Candidate], base: Base) -> list[Candidate]:
         """Return the branches to check next."""
@@ -161,17 +166,14 @@ class MergeQueue:
 
     def _merge(self, group: Sequence[Candidate], base: Base) -> _Batch:
         """Add each branch to the base in turn. Conclude the branches that do not fit."""
-        if self._passed and self._passed.key == _Batch(base, dict.fromkeys(group, "")).key:
-            return _Batch(base, dict(zip(group, self._passed.tips.values(), strict=True)))
-        batch, tip, git = _Batch(base, {}), base.commit, self._repository.clone.git
+        if len(self._merged) > MERGES_KEPT_MAX:
+            self._merged.clear()
+        batch, tip = _Batch(base, {}), base.commit
         with self._checker.worktree(tip) as worktree:
             for candidate in group:
                 candidate.context.progress("merging")
-                work = candidate.work
                 try:
-                    held = hold_foreign_commits(git, candidate, base.commit, self._repository.target)
-                    is_included = provenance.landed_as(git, work.commit, tip, *work.bases)
-                    added = held or (tip if is_included else self._history.add(worktree, tip, candidate))
+                    added = self._add(worktree, base, tip, candidate)
                     if isinstance(added, str):
                         self._destination.require_clear(tip, added)
                         batch.tips[candidate] = tip = added
@@ -182,14 +184,30 @@ class MergeQueue:
                     self._decide([candidate], error)
         return batch
 
+    def _add(self, worktree: Worktree, base: Base, tip: str, candidate: Candidate) -> str | Outcome:
+        """Return the commit that adds a branch to `tip`, or why there is none.
+
+        Bisection and retries reuse earlier commits, so these are merged and signed only once.
+        """
+        git, work = self._repository.clone.git, candidate.work
+        if held := hold_foreign_commits(git, candidate, base.commit, self._repository.target):
+            return held
+        if (tip, work.commit) not in self._merged:
+            if provenance.landed_as(git, work.commit, tip, *work.bases):
+                return tip
+            added = self._history.add(worktree, tip, candidate)
+            if not isinstance(added, str):
+                return added
+            self._merged[tip, work.commit] = added
+        return self._merged[tip, work.commit]
+
     def _check_and_land(self, batch: _Batch) -> None:
         group = list(batch.tips)
         failure = self._broken.tried.get(group[0].work.commit) if self._broken else None
-        is_checked = batch.tip == batch.base.tip or (self._passed and self._passed.tip == batch.tip)
-        if failure is None and not is_checked:
+        if failure is None and batch.tip not in (batch.base.tip, self._passed):
             failure = self._check(batch.tip, group)
         if failure is None:
-            self._passed = batch
+            self._passed = batch.tip
             self._advance(batch)
         elif len(group) > 1:
             self._say(f"the check fails on {len(group)} branches together: bisecting")
@@ -204,11 +222,9 @@ class MergeQueue:
             self._decide(lost, Postponed())
         elif batch.tip == batch.base.tip or self._destination.advance(batch.base, batch.tip):
             self._passed = None
-            self._destination.forget([candidate.work for candidate in group])
-            for candidate, commit in batch.tips.items():
-                self._decide([candidate], self._landed(candidate, commit))
+            self._conclude(batch.tips)
         else:
-            self._say(f"{self._repository.target} has moved: merging and checking again")
+            self._say(f"{self._repository.target} has changed: merging and checking again")
 
     def _check(self, commit: str, group: Sequence[Candidate]) -> CheckFailure | None:
         command = self._repository.landing.check
@@ -259,8 +275,12 @@ class MergeQueue:
                 return
         self._decide([candidate], NeedsChanges(failure.describe("the merged state")))
 
-    def _landed(self, candidate: Candidate, commit: str) -> Landed:
-        return Landed(commit, self._repository.target, candidate.work.branch, self._destination.pushed_to)
+    def _conclude(self, landed: Mapping[Candidate, str]) -> None:
+        """Record the commit as which each branch has landed."""
+        self._destination.forget([candidate.work for candidate in landed])
+        target, pushed_to = self._repository.target, self._destination.pushed_to
+        for candidate, commit in landed.items():
+            self._decide([candidate], Landed(commit, target, candidate.work.branch, pushed_to))
 
 
 def _is_withdrawn(candidate: Candidate) -> bool:

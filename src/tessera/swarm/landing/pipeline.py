@@ -94,8 +94,9 @@ class Pipeline:
             return blockers.report(context, blocked, f"cannot land yet: {candidate.title}", self._say)
         except GitKilled:
             return Release(1)
-        except GitError as error:
-            raise Failed(f"git: {error}") from error
+        except (GitError, Failed) as error:
+            blockers.resolve(context)  # whatever blocked the landing before, it has now got further
+            raise Failed(f"git: {error}" if isinstance(error, GitError) else str(error)) from error
 
     def _conclude(self, candidate: Candidate, outcome: Outcome) -> Any:
         if isinstance(outcome, Postponed):

@@ -96,11 +96,8 @@ class Preflight:
             )
         if not ahead:
             return None
-        if remote.dropped_commits(target, local, tip):
-            return (
-                f"warning: {target} was rewritten on {remote.label}, and your {target} still has removed"
-                f" commits. Nothing can land until you run, on {target}: git pull --rebase {remote.label} {target}"
-            )
+        if dropped := remote.last_dropped_commit(target, local, tip):
+            return f"warning: your {target} is not used: {remote.explain_dropped_commit(target, dropped)}"
         if not behind:
             return (
                 f"your {target} is ahead of {remote.label} (commits: {ahead}): tasks start from your commits,"

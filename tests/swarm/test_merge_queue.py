@@ -1,0 +1,226 @@
+"""Ready branches are checked as a batch, and the target only moves to a commit that has passed."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tessera.core.errors import Unavailable
+from tessera.swarm.landing import tasks
+from tests.swarm.landings import (
+    LANDINGS,
+    QUEUE,
+    RecordedCheck,
+    files,
+    finish,
+    independent,
+    land,
+    lander,
+    outcome,
+    problem,
+)
+from tests.swarm.project import Project
+from tests.system.agents.waiting import until
+
+LONG = os.environ.get("TESSERA_LONG") == "1"
+SWARM = "[[agents]]\nqueue = 'fixes'\ncommand = 'rm broken'\n[landing]\ncheck = '''{check}'''"
+
+
+def sent_back(project: Project, *names: str) -> set[str]:
+    """Return those of the tasks whose work went back to an agent."""
+    return {name for name in names if "sent_back_as" in outcome(project, name)}
+
+
+@pytest.mark.parametrize(("broken", "runs_max"), [(None, 3), ("t013", 12)])
+def test_twenty_branches_through_up(
+    project: Project, tmp_path: Path, broken: str | None, runs_max: int
+) -> None:
+    """The runs include the preflight, and the check of the repaired branch. The check takes no time."""
+    check, branches = RecordedCheck(tmp_path, "test ! -e broken"), independent(20)
+    project.commit("swarm.toml", SWARM.format(check=check.command))
+    start = project.git("rev-parse", "main")
+    if broken:
+        branches[broken]["broken"] = "text"
+    finish(project, branches)
+
+    project.run("up", "--drain")
+
+    assert files(project) == {"swarm.toml", *(f"{name}.txt" for name in branches)}
+    assert sent_back(project, *branches) == {broken} - {None}
+    assert check.runs <= runs_max
+    check.assert_only_passed_trees(project, since=start)
+
+
+@pytest.mark.parametrize("position", range(20) if LONG else [19])
+def test_bisection_finds_the_broken_branch(project: Project, tmp_path: Path, position: int) -> None:
+    """Ten runs leave one for the preflight and one for the repaired branch."""
+    check, branches = RecordedCheck(tmp_path, "test ! -e broken"), independent(20)
+    broken = list(branches)[position]
+    branches[broken]["broken"] = "text"
+    finish(project, branches)
+
+    land(project, check=check.command, strategy="squash")
+
+    assert sent_back(project, *branches) == {broken}
+    assert check.runs <= 10
+
+
+def test_a_batch_with_every_kind_of_failure(project: Project, tmp_path: Path) -> None:
+    """Two branches are broken, two conflict, and two fail only together. Of a pair, the earlier one lands."""
+    start = project.git("rev-parse", "main")
+    check = RecordedCheck(tmp_path, "! ls broken* && ! ls left right")
+    branches = {
+        "good1": {"good1": "text"},
+        "broken1": {"broken1": "text"},
+        "left": {"left": "text"},
+        "ours": {"shared": "ours"},
+        "theirs": {"shared": "theirs"},
+        "right": {"right": "text"},
+        "broken2": {"broken2": "text"},
+        "good2": {"good2": "text"},
+    }
+    finish(project, branches)
+
+    land(project, check=check.command)
+
+    assert files(project) == {"good1", "good2", "left", "shared"}
+    assert sent_back(project, *branches) == {"broken1", "broken2", "right", "theirs"}
+    assert "Conflicts in shared" in outcome(project, "theirs")["why"]
+    assert "broken1" not in outcome(project, "broken2")["why"]
+    check.assert_only_passed_trees(project, since=start)
+
+
+def test_a_conflict_with_a_broken_branch_is_no_conflict(project: Project) -> None:
+    finish(project, {"broken": {"shared": "ours", "broken": "text"}, "good": {"shared": "theirs"}})
+
+    land(project, check="test ! -e broken")
+
+    assert sent_back(project, "broken", "good") == {"broken"}
+    assert project.git("show", "main:shared") == "theirs"
+
+
+def test_a_check_that_fails_once_blames_no_branch(project: Project, tmp_path: Path) -> None:
+    start, branches = project.git("rev-parse", "main"), independent(4)
+    check = RecordedCheck(tmp_path, f"! mkdir {tmp_path}/failed")
+    finish(project, branches)
+
+    land(project, check=check.command)
+
+    assert sent_back(project, *branches) == set()
+    check.assert_only_passed_trees(project, since=start)
+
+
+def test_a_hanging_check_times_out(project: Project) -> None:
+    """The check outlasts the leases, prints nothing, and does not hold up the good branch."""
+    project.store.define_queue(LANDINGS, lease_seconds=3, heartbeat_seconds=1, miss_limit=3)
+    finish(project, {"good": {"good": "text"}, "hangs": {"hang": "text"}})
+
+    land(project, check="test ! -e hang || sleep 600", timeout_seconds=4)
+
+    assert files(project) == {"good"}
+    assert "4 seconds" in outcome(project, "hangs")["why"]
+
+
+def test_a_target_that_fails_and_a_branch_that_fixes_it(project: Project, tmp_path: Path) -> None:
+    """The branches ahead of the fix are not to blame, and land with it."""
+    project.commit("state", "broken")
+    start, check = project.git("rev-parse", "main"), RecordedCheck(tmp_path, "grep fixed state")
+    branches = {**independent(3), "fix": {"state": "fixed"}}
+    finish(project, branches)
+
+    land(project, check=check.command)
+
+    assert sent_back(project, *branches) == set()
+    check.assert_only_passed_trees(project, since=start)
+
+
+@pytest.mark.parametrize("how", ["cancelled", "lease lost"])
+def test_a_landing_that_ends_during_the_check_does_not_land(
+    project: Project, tmp_path: Path, how: str
+) -> None:
+    """No heartbeat is due before the check ends, so the lander has to ask the store."""
+    check = RecordedCheck(tmp_path, f"until test -e {tmp_path}/continue; do sleep 0.05; done")
+    start = project.git("rev-parse", "main")
+    project.store.define_queue(LANDINGS, heartbeat_seconds=600, lease_seconds=3_600)
+    finish(project, independent(3))
+
+    with lander(project, check=check.command):
+        until(lambda: check.runs, "the check to start")
+        if how == "cancelled":
+            project.store.cancel("land:t001", "Not wanted.")
+        else:
+            project.store.release("land:t001", project.store.task("land:t001").fencing_token, 600)
+        (tmp_path / "continue").touch()
+        until(lambda: project.store.counts().queues[LANDINGS].done == 2, "the others to land")
+
+    assert files(project) == {"t000.txt", "t002.txt"}
+    check.assert_only_passed_trees(project, since=start)
+
+
+def test_a_cancelled_landing_is_not_sent_back(project: Project, tmp_path: Path) -> None:
+    check = RecordedCheck(tmp_path, f"until test -e {tmp_path}/continue; do sleep 0.05; done; ! ls broken")
+    project.store.define_queue(LANDINGS, heartbeat_seconds=600, lease_seconds=3_600)
+    finish(project, {"broken": {"broken": "text"}})
+
+    with lander(project, check=check.command, batch=1):
+        until(lambda: check.runs, "the check to start")
+        project.store.cancel("land:broken", "Not wanted.")
+        (tmp_path / "continue").touch()
+        finish(project, independent(1))
+        until(lambda: project.outputs("land:t000"), "the next branch to land")
+
+    assert project.store.counts().queues[QUEUE].ready == 0
+
+
+def test_an_edit_during_the_check_blocks_only_the_branch_that_it_touches(project: Project) -> None:
+    finish(project, {"readme": {"README": "agent"}, **independent(2)})
+
+    land(project, check=f"echo mine > {project.path}/README")
+
+    assert files(project) == {"t000.txt", "t001.txt"}
+    assert "commit or stash README" in problem(project, "readme")
+    assert (project.path / "README").read_text() == "mine\n"
+
+
+def test_a_fast_forward_that_fails_halfway_is_undone(project: Project) -> None:
+    """A filter such as that of Git LFS cannot produce the second file in the user's checkout."""
+    project.commit(".gitattributes", "*.big filter=download")
+    for setting, value in (("clean", "cat"), ("smudge", "test ! -e offline && cat"), ("required", "true")):
+        project.git("config", f"filter.download.{setting}", value)
+    offline = project.write("offline", "")
+    finish(project, {"a": {"README": "agent", "z.big": "text"}})
+
+    land(project)
+    assert "z.big" in problem(project, "a")
+    assert project.status() == ["?? offline"]
+
+    offline.unlink()
+    land(project)
+    assert outcome(project, "a")["landed"] == project.git("rev-parse", "main")
+
+
+def test_a_brief_store_outage_fails_no_landing(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unavailable_once(*_: object) -> bool:
+        monkeypatch.setattr(tasks, "is_held", is_held)
+        raise Unavailable("the store is restarting")
+
+    is_held = tasks.is_held
+    monkeypatch.setattr(tasks, "is_held", unavailable_once)
+    finish(project, independent(1))
+
+    land(project)
+
+    assert outcome(project, "t000")["landed"]
+
+
+def test_more_ready_branches_than_fit_in_a_batch(project: Project, tmp_path: Path) -> None:
+    count, batch = (200, 32) if LONG else (12, 4)
+    check, branches = RecordedCheck(tmp_path), independent(count)
+    finish(project, branches)
+
+    land(project, check=check.command, batch=batch, strategy="squash")
+
+    assert project.git("log", "--reverse", "--format=%s").splitlines()[1:] == [f"Do {n}" for n in branches]
+    assert check.runs == -(-count // batch)
