@@ -156,7 +156,8 @@ bench-postgres: .venv/dev .venv/bench  ## compare Tessera with other queues on P
 
 soak: .venv/dev  ## run the long race, crash and power-cut tests, and a simulated year
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/system/model tests/system/sizes tests/system/race tests/system/cases tests/system/crash tests/system/powercut tests/messages tests/wake \
-		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm/test_kills.py
+		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm/test_kills.py \
+		tests/swarm/test_machines.py tests/swarm/test_merge_queue.py
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/upkeep/test_year.py --capture=no
 
 chaos: .venv/dev  ## kill and freeze nodes, workers and the database under load, on BACKEND=store or postgres
