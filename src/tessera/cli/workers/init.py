@@ -5,18 +5,17 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
+from tessera.agent_programs import TESTED
 from tessera.core.errors import InvalidRequest
 
 if TYPE_CHECKING:
     from tessera.swarm.config import Swarm
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.init.detection import Detected
-
-_DEFAULT_PROGRAMS: Final = ("claude", "codex", "opencode")
 
 
 @click.command()
@@ -98,10 +97,10 @@ def init(
 
 
 def _installed_programs() -> list[str]:
-    if programs := [name for name in _DEFAULT_PROGRAMS if shutil.which(name)]:
+    if programs := [name for name in TESTED if shutil.which(name)]:
         return programs
     raise InvalidRequest(
-        f"no agent program found: install one of {', '.join(_DEFAULT_PROGRAMS)}, or name another with --agent"
+        f"no agent program found: install one of {', '.join(TESTED)}, or name another with --agent"
     )
 
 
