@@ -222,7 +222,7 @@ class MergeQueue:
             self._decide(lost, Postponed())
         elif batch.tip == batch.base.tip or self._destination.advance(batch.base, batch.tip):
             self._passed = None
-            self._conclude(batch.tips)
+            self._conclude(batch.tips, batch.base.commit)
         else:
             self._say(f"{self._repository.target} has changed: merging and checking again")
 
@@ -275,12 +275,18 @@ class MergeQueue:
                 return
         self._decide([candidate], NeedsChanges(failure.describe("the merged state")))
 
-    def _conclude(self, landed: Mapping[Candidate, str]) -> None:
-        """Record the commit as which each branch has landed."""
+    def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:
+        """Record the commit as which each branch has landed.
+
+        If these commits directly follow one another, `before` is the commit that precedes the first.
+        """
         self._destination.forget([candidate.work for candidate in landed])
         target, pushed_to = self._repository.target, self._destination.pushed_to
         for candidate, commit in landed.items():
-            self._decide([candidate], Landed(commit, target, candidate.work.branch, pushed_to))
+            work, git = candidate.work, self._repository.clone.git
+            file_count = len(git.changed_files(before, commit)) if before and work.includes else None
+            self._decide([candidate], Landed(commit, target, work.branch, pushed_to, file_count))
+            before = before and commit
 
 
 def _is_withdrawn(candidate: Candidate) -> bool:

@@ -16,6 +16,7 @@ class Landed(Struct, frozen=True, omit_defaults=True):
     into: str
     branch: str
     pushed_to: str | None = None
+    file_count: int | None = None  # only if the branch also contains the work of other tasks
 
 
 class SentBack(Struct, frozen=True):

@@ -111,7 +111,7 @@ class Pipeline:
             case Landed():
                 self._clean_up(candidate, outcome)
                 if not self._quiet:
-                    self._say(f"landed: {candidate.title} ({_size_and_cost(candidate)})")
+                    self._say(f"landed: {candidate.title} ({_size_and_cost(candidate, outcome)})")
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, why: str) -> SentBack:
@@ -169,9 +169,10 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
     return Candidate(task, output, work, title, context)
 
 
-def _size_and_cost(candidate: Candidate) -> str:
+def _size_and_cost(candidate: Candidate, landed: Landed) -> str:
     """Return a text such as "3 files, $0.42". The cost covers all attempts, and is left out if unknown."""
-    files = candidate.output.get("file_count") or len(candidate.output.get("files") or ())
+    output = candidate.output
+    files = landed.file_count or output.get("file_count") or len(output.get("files") or ())
     usd = 0.0
     for task_id in tasks.attempts_of(candidate.task):
         with suppress(TesseraError):
