@@ -205,7 +205,7 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         "yarn install --no-immutable",
         "yarn test",
     ),
-    "Bun": ({"package.json": package(), "bun.lock": ""}, "bun install --frozen-lockfile", "bun run test"),
+    "Bun": ({"package.json": package(), "bun.lock": ""}, "bun install --no-save", "bun run test"),
     "Cargo workspace": (
         {"Cargo.toml": "[workspace]", "pyproject.toml": "[tool.ruff]", "tests/a.rs": ""},
         "cargo fetch",
@@ -283,7 +283,13 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
     )
     assert '\n# push = "team" ' in (repository.path / config.FILE).read_text()
     rules = Rules(swarm.agents[0].allow)
-    for command in ("pytest", "pytest -k a", "uv run pytest -x", ".venv/bin/python -m pytest a", "cargo test a"):
+    for command in (
+        "pytest",
+        "pytest -k a",
+        "uv run pytest -x",
+        ".venv/bin/python -m pytest a",
+        "cargo test a",
+    ):
         assert rules.allow(Request("execute", command), "/"), command
     for command in ("pytest-watch", "uv run rm", "cargo publish", "python3 -m pip install a"):
         assert not rules.allow(Request("execute", command), "/"), command

@@ -60,7 +60,7 @@ _BUN: Final = _Manager(
     "Bun",
     "bun",
     ("bun.lock", "bun.lockb"),
-    "bun install --frozen-lockfile",
+    "bun install --no-save",  # Bun accepts an outdated lock file even in CI, so projects commit such files
     "bun install --no-save",
     "bun run --cwd {path} test",
 )
