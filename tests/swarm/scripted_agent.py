@@ -100,6 +100,8 @@ def turn(session: str, prompt: str, model: str) -> str:
                 Path(rest).unlink()
             else:
                 Path(rest).touch()
+        elif word == "fix":  # `fix STEP` performs the step only once the merge queue has sent the task back
+            steps[:0] = [rest] if "could not be merged" in prompt else []
         elif word == "run":
             answer = may_run(session, rest)
             if answer == "cancelled":
