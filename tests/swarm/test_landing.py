@@ -177,6 +177,13 @@ def test_work_that_builds_on_another_branch_needs_approval(project: Project) -> 
     assert not project.holds("main:unfinished")
 
 
+def test_the_files_of_a_dependency_are_not_counted_again(project: Project) -> None:
+    finished(project)
+    project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", title="Do b", depends_on=["a"])
+    project.run(*PLAIN, "touch", "b.txt")
+    assert "landed: Do b (1 file)" in project.run(*LAND)
+
+
 def test_a_commit_that_the_user_resets_during_the_check_stays_away(project: Project) -> None:
     finished(project)
     before = project.git("rev-parse", "main")

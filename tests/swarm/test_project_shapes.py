@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.swarm.in_process import invoke
 from tests.swarm.project import AGENT, Project
 
 pytestmark = pytest.mark.external
@@ -107,7 +108,7 @@ def test_from_init_to_landing(project: Project, tmp_path: Path, shape: Shape) ->
     project.git("commit", "--quiet", "-m", "Add the project", "--", ".", ":!user")
     start, installed = project.git("rev-parse", "main"), _ignored_files(project)
 
-    assert "warning" not in project.run("init", "--agent", AGENT)
+    assert "warning" not in invoke(project, "init", "--agent", AGENT)
     project.store.define_queue("tasks", max_attempts=1)
     renamed = shape.files[shape.library].replace("one", "uno")
     steps = f"write {shape.library} {renamed}", f"fix write {shape.library} {shape.fixed}"
