@@ -181,6 +181,7 @@ def test_the_files_of_a_dependency_are_not_counted_again(project: Project) -> No
     finished(project)
     project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", title="Do b", depends_on=["a"])
     project.run(*PLAIN, "touch", "b.txt")
+    assert "landed: Do a (1 file)" in project.run(*LAND)
     assert "landed: Do b (1 file)" in project.run(*LAND)
 
 
