@@ -208,7 +208,7 @@ def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error:
 
 
 def _number(literal: str) -> object:
-    """Parse a JSON number, and return a value that msgspec writes the same way as JavaScript would.
+    """Parse a JSON number so that it is later serialized exactly as in JavaScript.
 
     This is called only for numbers that have a fraction or an exponent.
     """

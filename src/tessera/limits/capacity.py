@@ -116,7 +116,7 @@ class Capacity:
         return [group for group, hold in zip(groups, holds, strict=True) if group.head and hold is None]
 
     def skip(self) -> str | None:
-        """Return the SQL parameter `skip`, which tells a query which blocked task groups to leave out.
+        """Return the SQL parameter that excludes groups of blocked tasks from a query.
 
         The value is `self.skipped` as JSON, or None if that list is empty.
         """

@@ -142,7 +142,7 @@ class ClosingWriter:
         return self._connection.transport.is_closing()
 
     def has_unread_body(self) -> bool:
-        """Return True, because the rest of the input is discarded."""
+        """Return True. This writer never reads the rest of the request."""
         return True
 
     def reply(self, status: int, headers: Pairs, body: bytes) -> None:

@@ -131,7 +131,7 @@ def directory_of(file: str) -> Path:
 
 
 def move_into_place(name: str, file: str, *, replace: bool) -> None:
-    """Rename the file `name` to `file`, and make the rename durable. Sync the file's contents first.
+    """Rename the file `name` to `file`, and make the rename durable. The caller syncs its contents.
 
     With `replace=False`, raises `InvalidRequest` if `file` exists, even if it appeared a moment ago.
     """

@@ -42,7 +42,7 @@ class LeftOut(Exception):
 class Conflict(LeftOut):
     """Raised when the export and the store use the same id for different things.
 
-    Later entries may refer to that id. The import must not link them to what the store has under the id.
+    Later entries may refer to that id. Those entries must not be linked to the store's object.
     """
 
 

@@ -51,7 +51,7 @@ class Records:
         if row.version <= head:
             return False
         if head and (row.version != head + 1 or entry.oldest):
-            raise LeftOut("cannot update this record: the export lacks the version after the store's latest")
+            raise LeftOut("cannot update this record: the export lacks the record's next version")
         if not head:
             self._plan.count_removed("records", row.store, row.version - 1)
         self._plan.add("insert_record", row)

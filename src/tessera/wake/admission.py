@@ -232,7 +232,7 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 
 
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
-    """Return True if a repeated send names an endpoint that has not ended.
+    """Return True if the request specifies an endpoint that is still open.
 
     A send that names an ended endpoint is not asking to move the wake. Suppose a wake was sent to endpoint A,
     and moved to B when A ended. Sending it to A again just repeats the original request.

@@ -180,7 +180,7 @@ def submit(
     if error is not None and not failed:
         raise click.UsageError("--error requires --failed", ctx)
     if omitted and not failed:
-        raise click.UsageError("OUTPUT is missing; pass null to submit no output", ctx)
+        raise click.UsageError("OUTPUT is missing; pass null if the task has none", ctx)
     key = idempotency_key or f"{task_id}:{fencing_token}"
     emit(store.submit(task_id, fencing_token, output, key, ok=not failed, error=error))
 

@@ -39,7 +39,7 @@ _TABLES: Final = (
 
 
 class SchemaState(NamedTuple):
-    """A database's schema version, and whether the database is an incomplete copy from a store move."""
+    """A database's schema version, and whether a store is still being copied into it."""
 
     version: int | None  # None if the database is empty
     is_part: bool  # the store is an incomplete copy from a move

@@ -61,7 +61,7 @@ class ReadAhead:
         return []
 
     def reduce(self, name: str) -> None:
-        """Prefetch half as many reads for a statement. Call this if a prefetch was too large for D1."""
+        """Halve the size of a statement's future prefetches. Call this if one was too large for D1."""
         self._reduced.add(name)
         self._window[name] //= 2
 
