@@ -9,7 +9,7 @@ import json
 import re
 
 from tests.system.agents.homes import Home
-from tests.system.agents.scripts import Call
+from tests.system.agents.scripts import Call, Steps
 
 _TRACKED = ("CLAUDE.md", "AGENTS.md", ".claude/settings.json", ".codex/config.toml", ".gitignore")
 _MCP_SERVER = """
@@ -24,8 +24,6 @@ EXPECTED = {
     "claude": {"claude_md", "claude_local_md", "shared_settings", "local_settings", "skill", "mcp_server"},
     "codex": {"agents_md", "codex_config"},
 }
-# Claude Code may run these only because of the shared and the local settings, respectively.
-ALLOWED_CALLS = [Call("Bash", {"command": f"touch {name}.txt"}) for name in ("shared", "local")]
 
 
 def add(home: Home) -> None:
@@ -47,6 +45,12 @@ def add(home: Home) -> None:
     home.write(".claude/settings.json", "{}")  # the default, in which an allow rule takes effect
     server = home.write("server.py", _MCP_SERVER)
     home.run("claude", "mcp", "add", "own", "python", str(server))
+
+
+def allowed_calls() -> Steps:
+    """Run two commands that Claude Code allows only because of the shared and the local settings."""
+    for scope in ("shared", "local"):
+        yield Call("Bash", {"command": f"touch {scope}.txt"})
 
 
 def markers(home: Home) -> set[str]:

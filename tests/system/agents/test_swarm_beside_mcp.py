@@ -33,12 +33,12 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
     The trust and the settings of the checkout apply in the worktree, and no new trust is recorded.
     """
     home, program = own_home, agent.split()[0]
-    calls = project_settings.ALLOWED_CALLS if program == "claude" else []
+    files = ["local.txt", "shared.txt"] if program == "claude" else []
 
     def notes() -> Steps:
         yield Call("note", {"task_id": "one", "text": "With its own tools."})
-        for call in calls:
-            yield call
+        if files:
+            yield from project_settings.allowed_calls()
         yield Say("DONE")
 
     project_settings.add(home)
@@ -54,8 +54,6 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
         home.run("tessera", "up", "--drain")
 
         assert [note.text for note in store.handover("one").notes] == ["With its own tools."]
-        assert store.results("one")[0].output.get("files", []) == (
-            ["local.txt", "shared.txt"] if calls else []
-        )
+        assert store.results("one")[0].output.get("files", []) == files
     assert project_settings.markers(home) == project_settings.EXPECTED[program]
     assert project_settings.trusted_directories(home) == {str(home.project)}

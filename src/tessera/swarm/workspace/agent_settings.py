@@ -27,6 +27,7 @@ _LOCAL_SETTINGS: Final = ".claude/settings.local.json"
 _EXTENSIONS: Final = (".claude/agents", ".claude/commands", ".claude/skills")
 _INSTRUCTIONS: Final = ("CLAUDE.md", ".claude/CLAUDE.md", "CLAUDE.local.md")
 _MCP_SERVERS: Final = ".mcp.json"
+_INSTALLED_SERVER: Final = "tessera"  # from `tessera mcp install`; it would duplicate the task's own tools
 _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared settings without trust
 
 
@@ -57,10 +58,9 @@ def copy(repository: Repository, worktree: Worktree) -> None:
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
     tracked = set(worktree.git.fields("ls-files", "-z", "--", *names))
     own_servers = _table(_claude_project(checkout), "mcpServers")
-    servers = (
-        {} if _MCP_SERVERS in tracked else _table(_read_json(checkout.root / _MCP_SERVERS), "mcpServers")
-    )
-    servers |= own_servers
+    untracked_file = {} if _MCP_SERVERS in tracked else _read_json(checkout.root / _MCP_SERVERS)
+    servers = _table(untracked_file, "mcpServers") | own_servers
+    servers.pop(_INSTALLED_SERVER, None)
     with locked(state / "agent-settings.lock"):
         _replace(state / _MCP_SERVERS, _json({"mcpServers": servers}) if servers else b"")
         _replace(state / "CLAUDE.md", b"\n\n".join(_instructions(checkout.root, state, tracked)))
