@@ -101,11 +101,8 @@ def test_task_budget(project: Project) -> None:
     invoke(project, *WORK, "--once", "--task-usd", "2")
     (output,) = project.outputs("costly")
     assert (output["answer"], output["files"]) == ("Done.", ["a.txt", "b.txt"])
-    assert [job.cost_usd for job in project.store.jobs("costly").jobs] == [
-        3.25,
-        1.75,
-        0.25,
-    ]  # each dollar once
+    costs = [job.cost_usd for job in project.store.jobs("costly").jobs]
+    assert costs == [3.25, 1.75, 0.25]  # each dollar is counted once
 
 
 def test_daily_budget(project: Project) -> None:

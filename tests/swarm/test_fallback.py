@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tessera.swarm.config import Agents, Fallback
+from tessera.swarm.config import Agents, Fallback, Swarm
+from tessera.swarm.supervisor.parts import agent_specs
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT, Project
 
@@ -152,3 +153,16 @@ def test_fallback_of_a_command(project: Project, error: str, expected: list[str]
     assert [model for (model,) in logged(project, "a")] == expected
     assert trailers(project, "a") == ["Agent: echo", "Model: large"]
     assert project.worktrees() == []
+
+
+def test_a_conversation_keeps_its_model_in_another_worker(project: Project) -> None:
+    """Two blocks of `swarm.toml` can run the same program with different models."""
+    small, large = Agents(AGENT, model="small"), Agents(AGENT, model="large")
+    project.task("a", "run true", "log log")
+    with worker_for(project, small, []) as worker:
+        worker.run(once=True)
+    project.store.resume("a", "allow")
+    resumes = agent_specs(Swarm((small, large)), project.path)[1].resumes
+    with worker_for(project, large, [], resumes=resumes) as worker:
+        worker.run(once=True)
+    assert [model for model, _ in logged(project, "a")] == ["small"]

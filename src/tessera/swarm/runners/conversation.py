@@ -30,6 +30,10 @@ from tessera.worker.agent_runs import AgentRun
 CANCEL_SECONDS: Final = 10.0  # for the program to end a cancelled turn and save the conversation
 MODELS_SHOWN: Final = 50
 _WORK: Final = ("agent_message_chunk", "agent_thought_chunk", "tool_call", "tool_call_update")
+_OPTION_KINDS: Final[Mapping[str | None, tuple[str, ...]]] = {  # in order of preference
+    ALLOW: ("allow_once", "allow_always"),
+    REFUSE: ("reject_once", "reject_always"),
+}
 
 Decide = Callable[[Request], str | None]  # returns ALLOW, REFUSE, or None to ask a person
 Progress = Callable[[str | None, float | None], None]
@@ -238,9 +242,7 @@ class Conversation:
         """Allow or refuse an action. If a person must decide, cancel the turn so that it can resume later."""
         request = request_of(tool_call)
         decision = self._decide(request)
-        for wanted in {ALLOW: ("allow_once", "allow_always"), REFUSE: ("reject_once", "reject_always")}.get(
-            decision or "", ()
-        ):
+        for wanted in _OPTION_KINDS.get(decision, ()):
             for option in options:
                 if option.kind == wanted:
                     chosen = AllowedOutcome(outcome="selected", option_id=option.option_id)

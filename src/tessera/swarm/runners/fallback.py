@@ -42,7 +42,7 @@ class Chooser:
         paused, and is otherwise updated to the new one.
         """
         paused = self._accounts.paused()
-        current = resumed and self.choice_of(resumed)
+        current = None if resumed is None else self.choice_of(resumed)
         if resumed is not None and current is not None and current.account not in paused:
             resumed.use(current)
             return current

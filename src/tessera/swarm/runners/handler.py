@@ -132,15 +132,13 @@ class TaskHandler(ABC):
         if previous is not None and await asyncio.to_thread(self._is_finished, previous, lease):
             return await asyncio.to_thread(self._output, context, previous)
         kept = await asyncio.to_thread(self._resumable_worktree, previous, lease, news) if previous else None
+        choose = partial(self._chooser.choose, context, title=_title(context))
         if previous is not None and kept is not None:
             saved, worktree = previous, kept
-            needs_agent = saved.answer is None
-            if needs_agent and not await asyncio.to_thread(
-                self._chooser.choose, context, saved, _title(context)
-            ):
+            if saved.answer is None and not await asyncio.to_thread(choose, saved):
                 return Release()
             saved.awaits_fallback = False
-        elif choice := await asyncio.to_thread(self._chooser.choose, context, None, _title(context)):
+        elif choice := await asyncio.to_thread(choose, None):
             saved, worktree, news = await asyncio.to_thread(self._begin, context, previous, choice)
         else:
             return Release()  # the last account was paused while this worker was claiming

@@ -105,14 +105,15 @@ def is_own(worker: str, root: Path) -> bool:
 
 
 def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
-    """Return the other programs on a block's queues. Its worker may claim their unfinished conversations."""
+    """Return the other blocks on a block's queues. Its worker may claim their unfinished conversations."""
     if block.live or block.program is None:
         return ()
     return tuple(
         other
         for other in swarm.agents
         if not other.live
-        and other.program not in (None, block.program)
+        and other.program is not None
+        and other is not block
         and {*other.all_queues} & {*block.all_queues}
     )
 
