@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import IDENTITY, Project
 
 
@@ -19,3 +20,9 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project
     yield project
     project.store.close()
     project.user.verify()
+
+
+@pytest.fixture
+def cli(project: Project, capfd: pytest.CaptureFixture[str]) -> InProcess:
+    """Runs `tessera` commands for the project without starting a process."""
+    return InProcess(project, capfd)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tessera.queue.models import Question
+from tessera.swarm.blockers import NEEDS_ANSWER
 from tessera.swarm.config import Agents, Budget
 from tessera.swarm.runners.agent_limits import failure_streak
 from tessera.swarm.runners.programs import TESSERA
@@ -50,9 +51,7 @@ def test_tasks_become_branches(project: Project) -> None:
         project.store.answer(question.question_id, "allow")
         stderr = worker.communicate(timeout=120)[1]
     assert worker.returncode == 0, stderr
-    assert (
-        "needs an answer (`tessera questions`): Do asks: May the agent run this? echo two > d.txt" in stderr
-    )
+    assert f"{NEEDS_ANSWER}: Do asks: May the agent run this? echo two > d.txt" in stderr
 
     (done,) = project.outputs("plain")
     assert (done["answer"], done["branch"], done["files"]) == ("Wrote a.txt.", "tessera/plain/1", ["a.txt"])

@@ -1,4 +1,4 @@
-"""`kill -9` of anything in a swarm, at random instants. `make soak` does it in sixty swarms."""
+"""`kill -9` of any process of a swarm, at random moments. `make soak` runs sixty swarms."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from tests.system.agents.waiting import until
 
 SEEDS = range(60 if os.environ.get("TESSERA_LONG") == "1" else 1)
 TASKS = 10
-# Words in the command lines of the processes; the empty one is in all of them, which then die together.
+# Text in a process's command line. The empty string matches all processes, which are then killed together.
 VICTIMS = (
     "main up",
-    "main work",
-    "main land",
+    "worker_process work",
+    "worker_process land",
     "main serve",
     "scripted_agent.py",
     "git ",
@@ -32,11 +32,16 @@ VICTIMS = (
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_kills(project: Project, seed: int) -> None:
-    """Two swarms in turn each lose two processes, and are then killed themselves. After the third `up` every
-    task has landed once, and no process, worktree or lock is left.
+    """Every task lands exactly once, and no process, worktree or git lock is left.
+
+    Two swarms in turn each lose two processes, and are then killed themselves. A third one drains the queue.
     """
-    chance = random.Random(seed)
-    project.run("init", "--agent", AGENT, "--check", "sleep 0.05")
+    rng = random.Random(seed)
+    strategy = ("squash", "merge", "rebase")[seed % 3]
+    project.write_config(
+        {"program": AGENT, "count": 2, "queue": "tasks"},
+        landing={"check": "sleep 0.05", "strategy": strategy},
+    )
     for queue in ("tasks", "tasks.landing"):
         project.store.define_queue(queue, backoff_base_seconds=0, max_attempts=10)
     names = [f"t{number}" for number in range(TASKS)]
@@ -45,29 +50,32 @@ def test_kills(project: Project, seed: int) -> None:
         for name in some:
             project.task(name, f"write {name}.a one", "leave 600", f"write {name}.b two", queue="tasks")
         with project.start("up") as swarm:
-            until(lambda some=some: project.store.task(some[0]).attempts, "the agents to be at work")
-            for victim in (*chance.sample(VICTIMS, 2), chance.choice(("main up", ""))):
-                time.sleep(chance.uniform(0, 1.2))  # the instant is what is tested
-                _kill(swarm, victim, chance)
-    said = project.run("up", "--drain")
+            until(lambda some=some: project.store.task(some[0]).attempts, "the agents to start")
+            for victim in (*rng.sample(VICTIMS, 2), rng.choice(("main up", ""))):
+                time.sleep(rng.uniform(0, 1.2))  # the random moment is the test's input
+                _kill(swarm, victim, rng)
+    output = project.run("up", "--drain")
 
     files = {path.name: path.read_text() for path in project.path.glob("t*.?")}
     assert files == {
         f"{name}.{end}": text for name in names for end, text in (("a", "one\n"), ("b", "two\n"))
-    }, said
-    landed = project.git("log", "--first-parent", "--merges", "--format=%s", "main").splitlines()
-    assert sorted(subject.split("/")[1] for subject in landed) == names
-    assert project.git("status", "--porcelain") == "?? swarm.toml"
+    }, output
+    if strategy != "rebase":  # which keeps the commits of interrupted attempts
+        subjects = project.git("log", "--first-parent", "--format=%s", "main").splitlines()[:-1]
+        assert sorted(subjects) == [f"Do {name}" for name in names]
+    assert f"tasks: {TASKS} landed;" in output
+    assert project.status() == ["?? swarm.toml"]
     assert project.holds("main:README")
     assert project.worktrees() == []
-    assert len(project.git("worktree", "list").splitlines()) == 2  # the user's, and the one for checks
-    assert list((project.path / ".git").rglob("*.lock")) == []
+    assert [path.name for path in (project.state / "git" / "worktrees").iterdir()] == ["landing"]
+    locks = [*(project.path / ".git").rglob("*.lock"), *(project.state / "git").rglob("*.lock")]
+    assert locks == [project.path / ".git" / "tessera" / "state.lock"]  # an flock, which cannot go stale
     assert [one.info["cmdline"] for one in psutil.process_iter(["cmdline"]) if _belongs(one, project)] == []
     assert project.store.verify().findings == []
 
 
-def _kill(swarm: subprocess.Popen[str], victim: str, chance: random.Random) -> None:
-    """Kill one such process of the swarm. Some live for an instant only, so it is looked for many times."""
+def _kill(swarm: subprocess.Popen[str], victim: str, rng: random.Random) -> None:
+    """Kill one matching process of the swarm. Some are short-lived, so the search is repeated."""
     for _ in range(100):
         if swarm.poll() is not None:
             return
@@ -75,7 +83,7 @@ def _kill(swarm: subprocess.Popen[str], victim: str, chance: random.Random) -> N
         for one in (top, *top.children(recursive=True)):
             with suppress(psutil.Error):
                 found += [one] if victim in " ".join(one.cmdline()[:5]) else []
-        for one in [chance.choice(found)] if victim and found else found:
+        for one in [rng.choice(found)] if victim and found else found:
             with suppress(psutil.Error):
                 one.kill()
         if found:

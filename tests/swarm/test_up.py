@@ -1,4 +1,4 @@
-"""`tessera init`, `up` and `down`: from a list of tasks to landed branches, whatever is killed meanwhile."""
+"""`tessera up` and `tessera down`: from a task list to landed branches, and back to a clean repository."""
 
 from __future__ import annotations
 
@@ -11,41 +11,49 @@ import subprocess
 from configparser import ConfigParser
 from pathlib import Path
 
+import psutil
 import pytest
 
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS
-from tessera.swarm import config as swarm_file
-from tessera.swarm.config import command_for_tests
+from tessera.swarm import config
+from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.git.worktrees import Worktrees
-from tessera.swarm.supervisor import pages_key
+from tessera.swarm.supervisor import leftovers, other_clones, parts, web_ui_key
 from tessera.swarm.supervisor.processes import Part
 from tessera.swarm.task_lists import tasks_in
+from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.testing import World
+from tests.support.waiting import until
+from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import AGENT, Project
-from tests.system.agents.waiting import until
 
 
-def test_up_again_after_kills(project: Project) -> None:
-    """The swarm is killed while agents work. After the next `up` their conversations go on, every branch
-    lands once, and nothing of the first swarm is left.
-    """
-    project.run("init", "--agent", AGENT, "--count", "2", "--check", "test -e README")
-    (project.path / "tasks.txt").write_text("- > write a.txt one\n- [x] > write done.txt before\n")
+def has_written(project: Project, worktree: str, name: str) -> bool:
+    return worktree in project.worktrees() and (project.worktree_path(worktree) / name).exists()
+
+
+def test_up_continues_after_a_kill(project: Project, cli: InProcess) -> None:
+    """Conversations resume, every branch lands once, and nothing of the killed swarm is left."""
+    project.write_config(
+        {"program": AGENT, "count": 2, "queue": "tasks"}, landing={"check": "test -e README"}
+    )
+    project.write("tasks.txt", "- > write a.txt one\n- [x] > write done.txt before")
     with project.start("up", "tasks.txt") as first:
-        until(lambda: "tasks" in project.store.counts().queues, "the queue")
+        until(lambda: "tasks" in project.store.counts().queues)
         project.task("long", "write b.txt two", "leave 600", "think", "write c.txt three", queue="tasks")
-        until(lambda: project.git("ls-tree", "--name-only", "main") == "README\na.txt", "a branch to land")
-        until(lambda: (project.path / ".tessera/worktrees/long+1/b.txt").exists(), "the other to be at work")
-        assert "are up already" in project.run("up", code=1)
+        until(lambda: project.files() == ["README", "a.txt"])
+        until(lambda: has_written(project, "long+1", "b.txt"))
+        assert "are already running" in cli.run("up", code=1)
         first.kill()
-    until(lambda: len(project.running()) <= 1, "the agents to end with the swarm")  # but for what was left
+    until(lambda: len(project.running()) <= 1)  # only the process that the agent left behind
 
-    assert "`tessera up` was killed" in project.run("top")
-    project.run("up", "tasks.txt", "--drain")
-    assert project.git("ls-tree", "--name-only", "main") == "README\na.txt\nb.txt\nc.txt"
+    assert "`tessera up` was killed" in cli.run("top")
+    output = cli.run("up", "tasks.txt", "--drain")
+    assert "started: Do long (resumed)" in output
+    assert "tasks: 2 landed; $" in output
+    assert project.files() == ["README", "a.txt", "b.txt", "c.txt"]
     merges = project.git("log", "--merges", "--format=%s", "main").splitlines()
     assert len(merges) == len(set(merges)) == 2
     assert project.store.task("long").failures == 0
@@ -53,21 +61,20 @@ def test_up_again_after_kills(project: Project) -> None:
 
     with project.start("up") as again:
         project.task("last", "write d.txt four", "think", queue="tasks")
-        until(lambda: project.store.task("last").state == "leased", "the last one to be at work")
-        assert "the agents have ended" in project.run("down")
+        until(lambda: project.store.task("last").state == "leased")
+        assert "the agents have stopped" in cli.run("down")
         assert again.wait(60) == 0
     assert project.store.task("last").state == "ready"
-    assert "no agents were up" in project.run("down")
+    assert "no agents were running" in cli.run("down")
 
 
 @pytest.mark.usefixtures("default_signals")
 def test_a_closed_terminal(project: Project) -> None:
-    """It hangs up, and takes no more text. The task at hand is given back, and nothing goes on running."""
-    project.run("init", "--agent", AGENT, "--count", "1")
-    project.store.define_queue("tasks")
-    project.task("long", "write a.txt one", "think", queue="tasks")
+    """After a hangup nothing can be printed. The running task is still released, and all processes stop."""
+    project.write_config()
+    project.task("long", "write a.txt one", "think")
     with project.start("up") as swarm:
-        until((project.path / ".tessera/worktrees/long+1/a.txt").exists, "the agent to be at work")
+        until(lambda: has_written(project, "long+1", "a.txt"))
         swarm.stderr.close()
         swarm.send_signal(signal.SIGHUP)
         swarm.wait(60)
@@ -75,246 +82,331 @@ def test_a_closed_terminal(project: Project) -> None:
     assert (task.state, task.failures, project.running()) == ("ready", 0, [])
 
 
-def test_agents_finish(project: Project) -> None:
-    """After `down --finish` the task at hand is done and lands, and no other begins. The agent is a plain
-    command on two queues, and the repository has a module named like one of Tessera's.
+def test_down_finish(project: Project) -> None:
+    """The running task finishes and lands, and no other starts.
+
+    The agent is a plain command on two queues, and the repository has a module that could shadow a
+    dependency. `[workspace] env` reaches the agent without appearing on any command line.
     """
     project.commit("click.py", "raise SystemExit('the wrong click')")
-    command = "cat > prompt.txt; until test -e $SCRIPTED_SESSIONS/go; do sleep 0.05; done; echo Wrote it."
+    command = "cat > prompt.txt; until test -e $SCRIPTED_SESSIONS/go; do sleep 0.05; done; echo $GREETING"
     (project.path / "swarm.toml").write_text(
-        f'[[agents]]\ncommand = "{command}"\nqueues = ["tasks", "fixes"]\nprompt = "--Be brief."\n',
+        f'[[agents]]\ncommand = "{command}"\nqueues = ["tasks", "fixes"]\nprompt = "--Be brief."\n'
+        '[workspace.env]\nGREETING = "Wrote it."\n',
         encoding="utf-8-sig",
     )
     project.task("first", "the first one")
     project.task("second")
     with project.start("up") as swarm:
-        until(lambda: project.store.task("first").state == "leased", "the agent to be at work")
+        until(lambda: project.store.task("first").state == "leased")
+        command_lines = [" ".join(child.cmdline()) for child in psutil.Process(swarm.pid).children()]
+        assert [line.split()[-1] for line in command_lines if "worker_process" in line] == ["work", "land"]
+        assert not any("Wrote it." in line for line in command_lines)
         with project.start("down", "--finish") as down:
-            assert any("no further task begins" in line for line in swarm.stderr)
+            assert any("no new tasks will start" in line for line in swarm.stderr)
             Path(project.env["SCRIPTED_SESSIONS"], "go").touch()
             assert (down.wait(60), swarm.wait(60)) == (0, 0)
-        assert "fixes: 1 done, 1 to do, 0 dead" in swarm.stderr.read()
+        assert "fixes: 1 landed, 1 to do" in swarm.stderr.read()
     assert project.outputs("first")[0]["answer"] == "Wrote it."
-    assert project.git("show", "main:prompt.txt").startswith(
-        "--Be brief.\n\n# Your task: Do first\n\n> the first"
-    )
+    prompt = project.git("show", "main:prompt.txt")
+    assert prompt.startswith("--Be brief.\n\n# Your task: Do first\n\n> the first")
     assert project.store.task("second").attempts == 0
 
 
-def test_finishing_waits_for_no_person(project: Project) -> None:
-    """A branch that the user's own change holds up is listed instead."""
-    (project.path / "swarm.toml").write_text('[[agents]]\ncommand = "date > README"\nqueue = "fixes"\n')
-    (project.path / "README").write_text("Mine.\n")
+def test_down_finish_does_not_wait_for_a_person(project: Project, cli: InProcess) -> None:
+    """A branch that the user's uncommitted change blocks is listed instead."""
+    project.write_config({"command": "date > README"})
+    project.write("README", "Mine.")
     project.task("a")
     with project.start("up"):
-        until(lambda: project.store.questions(open=True).questions, "the landing to wait")
-        assert "tessera/a/1" in project.run("down", "--finish")
+        until(lambda: project.store.questions(open=True).questions)
+        assert "tessera/a/1" in cli.run("down", "--finish")
 
 
-def test_pauses_between_starts() -> None:
-    """They grow while a process keeps ending."""
-    world, said = World(), []
-    part = Part("one", ["--version"], os.environ, world.runtime())
-    for pause in (1, 2, 4):
+def test_restart_backoff() -> None:
+    """The delay grows while a process keeps exiting."""
+    world, messages = World(), []
+    part = Part("one", ["true"], os.environ, world.runtime())
+    for delay in (1, 2, 4):
         part.start_if_due()
-        until(lambda: part.has_ended(said.append), "its end")
-        assert said[-1].endswith(f"it starts again in {pause} s")
-        world.pass_seconds(pause - 1)
+        until(lambda: part.has_exited(messages.append))
+        assert messages[-1].endswith(f"restarting it in {delay} s")
+        world.pass_seconds(delay - 1)
         part.start_if_due()
         assert not part.is_running
         world.pass_seconds(1)
 
 
-def test_from_another_folder(project: Project) -> None:
-    """The store is the repository's. A task that dies shows in the exit code, and its second attempt was told
-    why the first had failed.
-    """
+def test_from_a_subdirectory(project: Project, cli: InProcess) -> None:
+    """The store is the repository's. A dead task sets the exit code, and a retry gets the last error."""
     command = "cat > $SCRIPTED_SESSIONS/prompt; git init -q app; git -C app commit -q --allow-empty -m One"
+    project.write_config({"command": command, "queue": "tasks"})
     root, project.path = project.path, project.path / "src"
     project.path.mkdir()
     del project.env["TESSERA_STORE"]
-    (root / "swarm.toml").write_text(f'[[agents]]\ncommand = "{command}"\n')
-    project.run("queues", "define", "tasks", "--max-attempts", "2", "--backoff-base-seconds", "0")
-    assert "1 dead" in project.run("up", "../README", "--drain", code=1)
+    cli.run("queues", "define", "tasks", "--max-attempts", "2", "--backoff-base-seconds", "0")
+    output = cli.run("up", "../README", "--drain", code=1)
+    project.path = root
+    assert "failed: A project. (will be retried" in output
+    assert "started: A project. (retry 1)" in output
+    assert "failed: A project. (no retries left): app is a git repository" in output
+    assert "tasks: 1 failed" in output
     assert list(root.rglob("tessera.db")) == [root / "tessera.db"]
-    assert (
-        "app is a git repository of its own" in Path(project.env["SCRIPTED_SESSIONS"], "prompt").read_text()
-    )
+    assert "app is a git repository" in Path(project.env["SCRIPTED_SESSIONS"], "prompt").read_text()
+    cli.run("up", "README", "--drain", code=1)  # the list still has a failed task
+    cli.run("up", "--drain")  # nothing has failed in this run
+
+
+def test_git_clean_keeps_the_default_store(project: Project, cli: InProcess, tmp_path: Path) -> None:
+    """The store and its auxiliary files are in the git directory, behind a link that `up` restores."""
+    clone = tmp_path / "clone"  # `git clean` would delete the user's files in the project itself
+    project.commit("swarm.toml", '[[agents]]\ncommand = "true"')
+    project.git("clone", "--quiet", ".", str(clone))
+    root, project.path = project.path, clone
+    del project.env["TESSERA_STORE"]
+    link = clone / "tessera.db"
+    cli.run("up", "--drain")
+    with tessera.open(link) as store:
+        store.enqueue(queue="tasks", kind="task", brief={}, task_id="kept")
+        store.cancel("kept", "Not needed")
+        assert [path.name for path in clone.glob("tessera.db*")] == ["tessera.db"]
+        assert (clone / ".git/tessera/tessera.db-wal").exists()
+    cli.run("backup", str(tmp_path / "backup.db"))
+    cli.run("restore", str(tmp_path / "backup.db"), "--force")
+    assert [path.is_symlink() for path in clone.glob("tessera.db*")] == [True]
+    assert project.status() == []
+
+    subprocess.run(["git", "clean", "-fdxq"], cwd=clone, env=project.env, check=True)
+    assert not link.exists()
+    assert "cancelled" in cli.run("tasks", "show", "kept")
+    output = cli.run("up", "--drain")
+    assert "restored the link tessera.db" in output
+    assert "tasks: 1 cancelled" in output
+    assert link.is_symlink()
+    cli.paste(advice_in(output)[0])
+    assert "tasks: no tasks" in cli.run("up", "--drain")
+    project.path = root
+
+
+def test_up_against_a_service(project: Project, cli: InProcess, tmp_path: Path) -> None:
+    """A key for the swarm's queues is enough. No web UI is started, and no key is issued."""
+    project.write_config({"command": "echo one > a.txt"})
+    project.task("a")
+    key = project.store.issue_key(
+        name="agents", queues=["fixes", "fixes.landing"], effect_classes=["read"]
+    ).key
+    (tmp_path / "key").write_text(key)
+    with project.start("serve", "--port", "0") as service:
+        flags = ("--store", service.stdout.readline().strip(), "--key-file", str(tmp_path / "key"))
+        assert "the key may not create queues" in cli.run("up", "--drain", *flags, code=1)
+        project.store.define_queue("fixes.landing")
+        output = cli.run("up", "--drain", *flags)
+        assert advice_in(output) == [shlex.join(("tessera", "top", *flags))]
+    assert "fixes: 1 landed" in output
+    assert key not in output
+    assert "web UI" not in output
+    assert project.files() == ["README", "a.txt"]
+    assert len(project.store.keys()) == 1
+
+
+def test_another_clone_without_a_remote(project: Project, cli: InProcess) -> None:
+    """A second swarm is refused while the first holds a lease. Its finished tasks give it away too."""
+    project.write_config({"command": "true"})
+    project.task("a")
+    started_at = project.store.counts().as_of
+    lease = project.store.claim("fixes", "claude-1@laptop:/home/ann/project")
+    output = cli.run("up", "--drain", code=1)
+    assert "another clone (laptop:/home/ann/project) is working on the same queues" in output
+    assert 'Set push = "origin"' in output
+
+    project.store.submit("a", lease.fencing_token, {}, "done")
+    own = parts.lander_spec(config.read(project.path / "swarm.toml"), project.path).name
+    for worker in (own, "started-by-hand"):
+        project.task(worker[:7])
+        project.store.claim("fixes", worker)
+    assert other_clones.holding_leases(project.store, ["fixes"], project.path) == set()
+    active = other_clones.active_since(project.store, ["fixes"], project.path, started_at)
+    assert active == {"laptop:/home/ann/project"}
 
 
 def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: World) -> None:
-    """A week before its end, and when it was revoked. The former one counts for as long as it would have."""
-    repository, file = Repository(project.path), project.path / ".tessera" / "key"
+    """It is renewed a week before it expires, and after it is revoked. The previous key stays valid."""
+    checkout, file = Checkout(project.path), project.path / ".tessera" / "key"
     keys = []
     for days in (0, 6, 2):
         world.pass_seconds(days * DAY_SECONDS)
-        pages_key.renew(store, repository, world.runtime().now_us())
+        web_ui_key.renew(store, checkout, world.runtime().now_us())
         keys.append(file.read_text())
     assert keys[0] == keys[1] != keys[2]
     assert [store.as_key(key).queues() for key in keys] == [[]] * 3
     assert file.stat().st_mode & 0o777 == 0o600
-    pages_key.revoke_all(store, repository)
-    assert pages_key.renew(store, repository, world.runtime().now_us())
+    web_ui_key.revoke_all(store, checkout)
+    assert web_ui_key.renew(store, checkout, world.runtime().now_us())
 
 
 @pytest.mark.parametrize(
-    ("lines", "said"),
+    ("lines", "message"),
     [
-        ("count = 2", "either a program or a command"),
-        ('program = "claude"\ncommand = "true"', "either a program or a command"),
-        ('command = "true"\nlive = true', "needs a program"),
-        ('program = "claude"\nallow = ["git"]', "begins with no kind of action"),
+        ("count = 2", "either `program` or `command`"),
+        ('program = "claude"\ncommand = "true"', "either `program` or `command`"),
+        ('command = "true"\nlive = true', "needs a `program`"),
+        ('program = "claude"\nallow = ["git"]', "must start with a kind of action"),
         ('program = "claude"\n[landing]\nforce = true', "name the remote"),
         ('program = "claude"\n[budgets.other]\nusd = 1', "no agents work on a queue of that name"),
     ],
 )
-def test_wrong_settings(tmp_path: Path, lines: str, said: str) -> None:
-    """They are refused before anything starts."""
+def test_invalid_settings(tmp_path: Path, lines: str, message: str) -> None:
     (tmp_path / "swarm.toml").write_text(f"[[agents]]\n{lines}\n")
-    with pytest.raises(InvalidRequest, match=said):
-        swarm_file.read(tmp_path / "swarm.toml")
+    with pytest.raises(InvalidRequest, match=message):
+        config.read(tmp_path / "swarm.toml")
 
 
-def test_undo(project: Project) -> None:
-    """All that `init` and `up` have set is gone. The store stays, and so does what nobody has merged."""
-
-    def settings() -> list[str]:
-        exclude = (project.path / ".git/info/exclude").read_text()
-        return [
-            exclude,
-            project.git("config", "--list"),
-            project.git("branch"),
-            str(sorted(os.listdir(project.path))),
-        ]
-
-    before = settings()
-    project.env["TESSERA_STORE"] = str(project.path / "tessera.db")
-    project.run("init", "--agent", AGENT)
-    project.run("up", "--drain")
-    assert before != settings()
-    printed = project.run("up", "--unit")
+def test_units(project: Project, cli: InProcess, tmp_path: Path) -> None:
+    """A unit reproduces the command's store, key file and state directory, and contains no secret."""
+    project.write_config()
+    (tmp_path / "key").write_text("the-key")
+    project.env |= {
+        "TESSERA_STORE": "postgresql://ann:the-password@127.0.0.1/tessera",
+        "TESSERA_KEY_FILE": "../key",
+        "TESSERA_KEY": "the-key",
+        "TESSERA_D1_SECRET": "the-secret",
+    }
+    text, note, _ = cli.run("up", "--unit").partition("the database password is left out")
+    assert note
+    plist = cli.run("up", "--launchd").partition(note)[0]
     unit = ConfigParser(strict=False, interpolation=None)
-    unit.read_string(printed)
-    again = subprocess.check_output(
-        [*shlex.split(unit["Service"]["ExecStart"]), "--unit"],
-        cwd=unit["Service"]["WorkingDirectory"],
-        env=project.env,
-        text=True,
+    unit.read_string(text)
+    service, job = unit["Service"], plistlib.loads(plist.encode())
+    argv = shlex.split(service["ExecStart"])
+    env = job["EnvironmentVariables"]
+    assert (
+        subprocess.check_output([*argv, "--unit"], cwd=service["WorkingDirectory"], env=env, text=True)
+        == text
     )
-    assert again == printed
-    job = plistlib.loads(project.run("up", "--launchd").encode())
-    assert job["ProgramArguments"] == shlex.split(unit["Service"]["ExecStart"])
-    assert job["WorkingDirectory"] == str(project.path)
-    assert job["EnvironmentVariables"]["TESSERA_STORE"] == project.env["TESSERA_STORE"]
-    worktree = Worktrees(Repository(project.path)).begin("half", 1, "main")
-    (Path(worktree.path) / "half.txt").write_text("Half of it\n")
+    assert (job["ProgramArguments"], job["WorkingDirectory"]) == (argv, str(project.path))
+    assert env["TESSERA_STORE"] == "postgresql://ann@127.0.0.1/tessera"
+    assert env["XDG_STATE_HOME"] == project.env["XDG_STATE_HOME"]
+    assert Path(env["TESSERA_KEY_FILE"]).read_text() == "the-key"
+    assert service["EnvironmentFile"] == "-%h/.config/tessera/agents-project.env"
+    assert not any(secret in text + plist for secret in ("the-password", "the-key", "the-secret"))
 
-    said = project.run("down", "--undo")
-    assert "tessera/half/1 (1 file changed, 1 insertion(+)). To take it: git merge tessera/half/1" in said
-    assert "[[agents]]" in said
+
+def test_undo(project: Project, cli: InProcess, tmp_path: Path) -> None:
+    """Everything that `init` and `up` added is removed, except for the store and unmerged work."""
+
+    def snapshot() -> list[object]:
+        exclude = (project.path / ".git/info/exclude").read_text()
+        return [exclude, project.git("for-each-ref"), sorted(os.listdir(project.path))]
+
+    project.git("clone", "--quiet", "--bare", ".", str(tmp_path / "remote.git"))
+    before = snapshot()
+    del project.env["TESSERA_STORE"]
+    cli.run("down")
+    assert not Path(project.env["XDG_STATE_HOME"]).exists()
+    workspace = {"setup": "true", "teardown": f"basename $PWD >> {tmp_path}/released"}
+    project.write_config(workspace=workspace, landing={"push": str(tmp_path / "remote.git")})
+    cli.run("up", "--drain")
+    assert before != snapshot()
+    repository, state = Repository(project.path), project.state
+    worktree, _ = repository.worktrees.begin("half", 1, repository.local_target())
+    Workspaces(repository, config.Workspace(**workspace), print).prepare(worktree)
+    (worktree.path / "half.txt").write_text("Half of it\n")
+
+    output = cli.run("down", "--undo")
+    assert "tessera/half/1 (1 file changed, 1 insertion(+)). To merge it: git merge tessera/half/1" in output
+    assert "agents = [" in output
+    assert (tmp_path / "released").read_text().split() == ["landing", "half+1"]
+    assert not state.exists()
     assert project.git("show", "tessera/half/1:half.txt") == "Half of it"
     project.git("branch", "-D", "tessera/half/1")
     with tessera.open(project.path / "tessera.db") as store:
         (key,) = store.keys()
     assert key.revoked_at is not None
-    for file in project.path.glob("tessera.db*"):
-        file.unlink()
-    assert settings() == before
+    (project.path / "tessera.db").unlink()
+    assert snapshot() == before
 
 
-def test_up_without_the_agent_program(project: Project) -> None:
-    """It is refused at once: nothing is started that could not work."""
-    project.run("init", "--agent", "nonesuch")
-    assert "'nonesuch' is no agent program that is installed here" in project.run("up", code=1)
+def test_leftovers(project: Project) -> None:
+    """An ended task's worktree is removed and its work is listed, even if the work was on no branch.
+
+    The worktrees of waiting and unknown tasks stay. A branch name that is taken is skipped.
+    """
+    repository = Repository(project.path)
+    main = repository.local_target()
+    project.git("branch", "tessera/waits/1")
+    for name in ("waits", "is:over"):
+        project.task(name)
+    project.store.cancel("is:over", "Not wanted.")
+    created = {name: repository.worktrees.begin(name, 1, main)[0] for name in ("waits", "is:over", "unknown")}
+    created["is:over"].git.run("checkout", "--detach")
+    (created["is:over"].path / "a.txt").write_text("one\n")
+
+    leftovers.collect(project.store, repository, Workspaces(repository, config.Workspace(), print))
+    leftovers.delete_merged(repository, main)
+    saved, unknown, waits = leftovers.report(repository.checkout, main)
+    assert project.git("show", f"{saved.split()[-1]}:a.txt") == "one"
+    assert "unknown+1 (0.0 MB)" in unknown
+    assert "On branch tessera/waits/2" in project.git(*shlex.split(advice_in(waits)[0])[1:])
+    assert project.branches() == ["main", saved.split()[-1]]
 
 
-@pytest.mark.parametrize(
-    ("text", "tasks"),
-    [
-        ("# Today\n\nMend the build\nWrite docs\n---\nMend the build\n", ["Mend the build", "Write docs"]),
-        ("# Today\n\nFor all of us:\n\n1. Mend the build\n- [ ] Write docs\n- [x] Done before\n"
-         "* Mend the build\n\n---\nThat is all.\n", ["Mend the build", "Write docs"]),
-        ("- [ ] Add a login\n  with a password\n\n  - and tests\n  - [ ] Write docs\n- [x] Done\n  before\n",
-         ["Add a login\n  with a password\n\n  - and tests",
-          "Write docs\n\nIt is a part of: Add a login\n  with a password\n\n  - and tests"]),
-        ("<!--\n- [ ] Not now\n-->\n```\n- an example\n```\n- Mend the\nbuild\n## Later\n",
-         ["Mend the\nbuild"]),
-        ("<!--\n- [ ] Not now\n-->\nWords about it\n", []),
-        ("- Add\n  ```\n  <!-- this\n  - [ ] too\n  ```\n- b --> c\nLater:\n- d\n",
-         ["Add\n  ```\n  <!-- this\n  - [ ] too\n  ```", "b --> c", "d"]),
-        ("- [x] Done\n  - [x] So is this\n  - a note\n", []),
-        ("- [x] Login\n  - [ ] Test it\n- [x] Search\n  - [ ] Test it\n",
-         ["Test it\n\nIt is a part of: Login", "Test it\n\nIt is a part of: Search"]),
-    ],
-)  # fmt: skip
-def test_lists_of_tasks(text: str, tasks: list[str]) -> None:
-    """Lines of plain text; in Markdown the items of lists with what is below them, no words around them."""
-    found = tasks_in(text, "tasks")
-    assert [task["brief"]["do"] for task in found] == tasks
-    assert found == tasks_in(text, "tasks")  # the same tasks, however often the list is given
-
-
-def test_settings_of_a_listed_task() -> None:
-    """They stand at the end of the line, and are no part of the text or the id."""
-    plain, named, inside = tasks_in(
-        "Mend a\nMend b effect=write-repo alone=path:src alone=port:80\nLet x alone=path be\n", "tasks"
-    )
-    assert (named["brief"], named["effect_class"]) == ({"do": "Mend b"}, "write-repo")
-    assert named["alone"] == ["path:src", "port:80"]
-    assert inside["brief"] == {"do": "Let x alone=path be"}
-    assert "alone" not in plain
-    assert "alone" not in inside
-    assert tasks_in("Mend a effect=public", "tasks")[0]["task_id"] == plain["task_id"]
-    assert tasks_in("Mend alone=path:./src/,port:80", "tasks")[0]["alone"] == ["path:src", "port:80"]
-
-
-def test_tasks_begin_in_the_order_of_their_list(project: Project, tmp_path: Path) -> None:
-    """One that is left from an earlier list is told of. Settings that were committed outlive an undo."""
+def test_tasks_start_in_list_order(project: Project, cli: InProcess, tmp_path: Path) -> None:
+    """A task left from an earlier list is reported. A committed `swarm.toml` survives `down --undo`."""
     steps = [f"Step {number}" for number in range(1, 5)]
     project.commit("swarm.toml", f"[[agents]]\ncommand = 'grep -m 1 -o \"Step .\" >> {tmp_path}/order'")
     project.store.define_queue("tasks")
     earlier = project.store.enqueue(tasks_in("Step 0", "tasks")[0])
     (tmp_path / "tasks.txt").write_text("\n".join(steps))
 
-    said = project.run("up", str(tmp_path / "tasks.txt"), "--drain")
+    output = cli.run("up", str(tmp_path / "tasks.txt"), "--drain")
 
     assert (tmp_path / "order").read_text().splitlines() == ["Step 0", *steps]
-    assert said.count("not in this list") == 1
-    assert f"Step 0 (tessera cancel {earlier}" in said
-    assert "git rm swarm.toml" in project.run("down", "--undo")
-    assert project.git("status", "--porcelain") == ""
+    assert output.count("not in this list") == 1
+    assert f"Step 0. To cancel it: tessera cancel {earlier} 'Not needed'" in output
+    assert "finished without changes: Step 4 (" in output
+    assert "tasks: 5 finished without changes" in output
+    assert "git rm swarm.toml" in cli.run("down", "--undo")
+    assert project.status() == []
 
 
-def test_slips_in_the_list_and_the_settings_are_told_at_once(project: Project) -> None:
-    settings = project.path / "swarm.toml"
-    settings.write_text("[[agents]]\ncommand = 'cluade -p'")
-    assert "cluade is not installed" in project.run("up", code=1)
+def test_mistakes_are_reported_before_anything_starts(project: Project, cli: InProcess) -> None:
+    project.write_config({"command": "cluade -p"})
+    assert "cluade is not installed" in cli.run("up", code=1)
+    project.write_config({"program": "nonesuch"})
+    assert "'nonesuch' is not installed" in cli.run("up", code=1)
+    project.write_config({"program": AGENT, "fallback": [{"program": "nonesuch"}]})
+    assert "'nonesuch' is not installed" in cli.run("up", code=1)
     (project.path / "tasks.txt").write_bytes("Café".encode("cp1252"))
-    assert "tasks.txt: not UTF-8" in project.run("up", "tasks.txt", code=1)
+    assert "tasks.txt: not UTF-8" in cli.run("up", "tasks.txt", code=1)
     with socket.create_server(("127.0.0.1", 0)) as taken:
-        settings.write_text(f"port = {taken.getsockname()[1]}\n[[agents]]\ncommand = 'cd src && make'")
-        assert "name another `port`" in project.run("up", "--drain")
+        project.write_config({"command": "cd src && make"}, port=taken.getsockname()[1])
+        assert "is in use: change `port`" in cli.run("up", "--drain")
 
 
-def test_agents_take_tasks_of_their_classes(project: Project) -> None:
-    """A worker passes over others. A list with a task that no agent takes is refused."""
+def test_agents_claim_only_their_effect_classes(project: Project, cli: InProcess) -> None:
+    """A worker skips other classes. A list is refused if no agent would claim one of its tasks."""
     project.store.enqueue(queue="fixes", kind="code", brief={"do": "x"}, effect_class="write-repo")
     project.task("reads", "say Read it.")
     work = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--effect", "read", "--once")
-    assert "done: reads" in project.run(*work)
+    assert "done: reads" in cli.run(*work)
 
-    (project.path / "swarm.toml").write_text('[[agents]]\nprogram = "claude"\neffect_classes = ["read"]\n')
-    (project.path / "tasks.txt").write_text("Look\nMend it effect=write-repo\n")
-    said = project.run("up", "tasks.txt", code=1)
-    assert "no agent in swarm.toml takes tasks of the effect class 'write-repo': 'Mend it'" in said
+    project.write_config({"program": "claude", "effect_classes": ["read"]})
+    project.write("tasks.txt", "Read\nFix it effect=write-repo")
+    output = cli.run("up", "tasks.txt", code=1)
+    assert "no agent in swarm.toml takes tasks of the effect class 'write-repo': 'Fix it'" in output
 
 
-def test_how_tests_run(tmp_path: Path) -> None:
-    """A target or a script of that name counts more than a folder."""
-    assert command_for_tests(tmp_path) is None
-    (tmp_path / "tests").mkdir()
-    assert command_for_tests(tmp_path) == "python3 -m pytest -q"
-    (tmp_path / "package.json").write_text('{"scripts": {"test": "node --test"}}')
-    assert command_for_tests(tmp_path) == "npm test"
-    (tmp_path / "Makefile").write_text("all:\n\techo\ntest: all\n\techo\n")
-    assert command_for_tests(tmp_path) == "make test"
+def test_work_and_land_take_settings_from_a_file(project: Project, cli: InProcess) -> None:
+    """`--config` supplies `[workspace]` and `[landing]`, and flags override them."""
+    landing = {"check": "false", "strategy": "squash"}
+    project.write_config(workspace={"env": {"WORD": "hello"}}, landing=landing)
+    project.task("a")
+    common = ("fixes", "--worker", "w", "--config", "swarm.toml", "--once")
+    command = ("sh", "-c", "echo $WORD $TESSERA_MODEL > a.txt")
+    assert "done: a (code" in cli.run(
+        "work", *common, "--model", "small", "--land", "--worktree", "--", *command
+    )
+    assert "done: land:a (land" in cli.run("land", *common, "--check", 'test "$WORD" = hello')
+    assert project.git("show", "main:a.txt") == "hello small"
+    assert project.git("log", "--format=%s", "main").splitlines() == ["Do a", "Change README"]
+    assert "name the remote with --push" in cli.run("land", *common, "--force", code=2)

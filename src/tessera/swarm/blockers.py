@@ -20,6 +20,7 @@ from tessera.worker import Context, Release
 
 RETRY_SECONDS: Final = 5.0
 QUESTION_CHARS_MAX: Final = 2_000
+NEEDS_ANSWER: Final = "needs an answer (`tessera questions list --open`)"  # introduces any other question
 _TAG: Final = "blocked:"
 _ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."
 # Earlier releases identified these questions only by their text.

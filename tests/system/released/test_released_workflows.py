@@ -164,6 +164,7 @@ def test_a_stopped_swarm_continues(released: Path) -> None:
         "PATH": f"{agent.parent}:{env['PATH']}",
         "SCRIPTED_SESSIONS": str(released / "sessions"),
         "TESSERA_PORT": "0",
+        "XDG_STATE_HOME": str(released / "state"),
     }
 
     def run(*args: str) -> str:
@@ -184,3 +185,9 @@ def test_a_stopped_swarm_continues(released: Path) -> None:
     assert files == ["README", "after.txt", "allowed.txt", "before.txt", "finished.txt", "landed.txt"]
     assert len(run("git", "log", "--merges", "--format=%s", "main").splitlines()) == 4
     assert list(project.glob(".tessera/worktrees/*")) == []
+    assert [path.name for path in released.glob("state/tessera/repositories/*/worktrees/*")] in (
+        [],
+        ["landing"],
+    )
+    assert len(run("git", "worktree", "list").splitlines()) == 1
+    assert not (project / "tessera.db").is_symlink()

@@ -59,7 +59,9 @@ def up(url: str, key_file: str | None, tasks: Path | None, drain: bool, unit: bo
     validation.require_agents_for(listed, swarm)
     env = {**os.environ, **store_environment(url, key_file)}
     if unit or launchd:
-        env["TESSERA_STORE"] = _without_password(env["TESSERA_STORE"])
+        if (public := _without_password(url)) != url:
+            env["TESSERA_STORE"] = public
+            say("the database password is left out: put it in ~/.pgpass, or in the unit's EnvironmentFile")
         programs = [block.runs.split()[0] for block in swarm.agents for _ in range(block.count)]
         text = units.systemd(checkout.root, programs, env) if unit else units.launchd(checkout.root, env)
         click.echo(text, nl=False)

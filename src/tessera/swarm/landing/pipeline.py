@@ -104,7 +104,7 @@ class Pipeline:
         blockers.resolve(candidate.context)
         match outcome:
             case NeedsApproval(question):
-                self._say(f"needs an answer (`tessera questions`): {candidate.title}: {question}")
+                self._say(f"{blockers.NEEDS_ANSWER}: {candidate.title}: {question}")
                 return Park(question[:QUESTION_CHARS_MAX], input_schema=ANSWER_SCHEMA)
             case NeedsChanges(why):
                 return msgspec.to_builtins(self._send_back(candidate, why))

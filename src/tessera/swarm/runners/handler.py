@@ -323,7 +323,7 @@ class TaskHandler(ABC):
         """Park the task until a person decides on a request."""
         saved.asked = request
         saved.save(context)
-        self._settings.say(f"needs an answer (`tessera questions`): {_title(context)}: {request.question}")
+        self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
         return Park(request.question, input_schema=ANSWER_SCHEMA)
 
     def _pause_or_fail(self, context: Context, saved: Checkpoint, error: str) -> Release:

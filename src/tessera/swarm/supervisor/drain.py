@@ -95,7 +95,8 @@ class Drain:
 
     def _waits_for_other_queues(self) -> bool:
         """Return True if a task waits for an unfinished task that this swarm does not work on."""
-        waiting, awaited = set(), set()
+        waiting: set[str] = set()
+        awaited: set[str] = set()
         for queue in self._queues:
             page = self._store.tasks(queue, "waiting", limit=PAGE_MAX)
             while True:

@@ -112,11 +112,15 @@ def report(checkout: Checkout, target: str, tasks: Iterable[UserTask] = ()) -> I
         if len(failed_attempts) > LINES_MAX:
             advice = f"To list all of the agents' branches: {_LIST_BRANCHES}"
         yield f"branches of failed attempts at tasks that have landed: {len(failed_attempts):,}. {advice}"
-    yield from _unmerged_branches(checkout, target, unmerged)
+    failed = {name for name, task in by_name.items() if task.status is Status.FAILED}
+    yield from _unmerged_branches(checkout, target, unmerged, failed)
     yield from _worktrees(checkout)
 
 
-def _unmerged_branches(checkout: Checkout, target: str, branches: Mapping[str, str]) -> Iterator[str]:
+def _unmerged_branches(
+    checkout: Checkout, target: str, branches: Mapping[str, str], failed: set[str]
+) -> Iterator[str]:
+    """Yield a line for each branch. Merging is not advised for the work of the `failed` tasks."""
     by_commit = {commit: branch for branch, commit in branches.items()}
     if 1 < len(by_commit) <= PAGE_MAX:  # omit branches that are part of another one
         tips = checkout.git.text("merge-base", "--independent", *by_commit).split()
@@ -126,7 +130,11 @@ def _unmerged_branches(checkout: Checkout, target: str, branches: Mapping[str, s
         with suppress(GitError):
             base = checkout.git.text("merge-base", target, commit)
             size = checkout.git.text("diff-tree", "-r", "--shortstat", base, commit).strip() or "no change"
-        yield f"not merged: the branch {branch} ({size}). To merge it: git merge {shlex.quote(branch)}"
+        if _task_part(branch) in failed:
+            command = shlex.join(["git", "diff", f"{target[:12]}...{branch}"])
+            yield f"kept: the branch {branch} of a failed task ({size}). To see its changes: {command}"
+        else:
+            yield f"not merged: the branch {branch} ({size}). To merge it: git merge {shlex.quote(branch)}"
     if len(by_commit) > LINES_MAX:
         yield f"{len(by_commit) - LINES_MAX:,} more branches are not merged. To list them: {_LIST_BRANCHES}"
 

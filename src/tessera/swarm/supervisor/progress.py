@@ -1,13 +1,15 @@
-"""Progress lines about the user's tasks, printed by the workers that `tessera up` starts."""
+"""Progress lines about the user's tasks, printed by `tessera up` and its workers."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
+from tessera.core.limits import PAGE_MAX
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.queue.models import Lease
@@ -58,16 +60,16 @@ class TaskProgress:
     def settled(self, report: Report) -> None:
         """Print the outcome of an attempt."""
         lease = report.lease
-        title = self._titles.pop(lease.task_id, None) or _title_of(lease)
-        reason = shortened(report.why, REASON_CHARS)
+        title = self._titles.pop(lease.task_id, None)
+        if title is None and report.word in (reports.FAILED, reports.LOST):
+            title = read_title(self._store, lease.task_id)
         is_unchanged = lease.task_id in self._unchanged
         self._unchanged.discard(lease.task_id)
         if report.word == reports.FAILED:
-            is_final = report.receipt is not None and report.receipt.state == "dead"
             what = "landing failed" if self._is_lander else "failed"
-            say(f"{what}: {title} ({'no retries left' if is_final else 'will be retried'}): {reason}")
+            say(f"{what}: {title} {_failure(report)}")
         elif report.word == reports.LOST:
-            say(f"stopped: {title}: {reason or 'the task was cancelled, or its lease expired'}")
+            say(f"stopped: {title}: {shortened(report.why, REASON_CHARS) or 'its lease has ended'}")
         elif report.word == reports.DONE and not self._is_lander:
             say(f"finished{' without changes' if is_unchanged else ''}: {title} ({report.seconds:.0f} s)")
 
@@ -77,7 +79,7 @@ class TaskProgress:
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
         """Print that a result could not be submitted and that the worker is retrying."""
-        title = self._titles.get(lease.task_id) or _title_of(lease)
+        title = self._titles.get(lease.task_id, lease.task_id)
         say(f"could not submit {title} (the store is not responding); retrying for up to {seconds:.0f} s")
 
     def _report_release(self, lease: Lease, title: str) -> None:
@@ -85,14 +87,58 @@ class TaskProgress:
         with suppress(TesseraError):
             task = self._store.task(lease.task_id)
             if task.attempts == lease.attempts and task.parks > lease.parks:
-                say(f"asks: {title}: {shortened(task.park_reason or '', REASON_CHARS)}")
+                say(f"{blockers.NEEDS_ANSWER}: {title}: {shortened(task.park_reason or '', REASON_CHARS)}")
             elif task.attempts == lease.attempts and task.pending_children:
                 say(f"split: {title} (subtasks: {task.pending_children})")
 
 
-def _title_of(lease: Lease) -> str:
-    title = lease.handover.title if lease.handover else ""
-    return shortened(title.removeprefix(landing_tasks.TITLE_PREFIX) or lease.task_id, TITLE_CHARS)
+class OpenQuestions:
+    """Reports the questions that agents ask while they keep working. No worker is notified of these."""
+
+    def __init__(self, store: Tessera, queues: Sequence[str], say: Callable[[str], object]) -> None:
+        self._store = store
+        self._queues = queues
+        self._say = say
+        self._reported: set[str] = set()
+
+    def report_new(self) -> None:
+        """Print each such question once."""
+        for queue in self._queues:
+            for asked in self._store.questions(queue=queue, open=True, limit=PAGE_MAX).questions:
+                if (
+                    asked.park is None
+                    and not blockers.kind_of(asked)
+                    and asked.question_id not in self._reported
+                ):
+                    self._reported.add(asked.question_id)
+                    title, text = (
+                        read_title(self._store, asked.task_id),
+                        shortened(asked.question, REASON_CHARS),
+                    )
+                    self._say(f"{blockers.NEEDS_ANSWER}: {title}: {text}")
+
+
+def read_title(store: Tessera, task_id: str) -> str:
+    """Return the short title of a task, or of the task that a landing is for. Fall back to the id."""
+    with suppress(TesseraError):
+        for task in store.find_tasks(id_prefix=task_id, limit=1).tasks:
+            title = task.title.removeprefix(
+                landing_tasks.TITLE_PREFIX if task.kind == landing_tasks.KIND else ""
+            )
+            return shortened(title_of(title, store.task(task_id).brief), TITLE_CHARS)
+    return task_id
+
+
+def _failure(report: Report) -> str:
+    """Return whether and when a failed task is retried, followed by the error."""
+    state, separator, error = report.why.partition("; ")
+    if report.receipt is None or not separator:
+        state, error = "", report.why
+    if report.receipt is not None and report.receipt.state == "dead":
+        outlook = "no retries left"
+    else:
+        outlook = "will be retried" + state.partition("will be retried")[2]
+    return f"({outlook}): {shortened(error, REASON_CHARS)}"
 
 
 def _occasion(lease: Lease) -> str:

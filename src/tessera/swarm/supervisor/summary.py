@@ -9,7 +9,7 @@ from typing import Final
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
-from tessera.swarm.supervisor.progress import REASON_CHARS, TITLE_CHARS
+from tessera.swarm.supervisor.progress import REASON_CHARS, read_title
 from tessera.swarm.supervisor.task_status import Status, UserTask
 
 _OPEN_QUESTIONS: Final = ("questions", "list", "--open")
@@ -19,8 +19,8 @@ _PROBLEMS_MAX: Final = 3  # blocked tasks usually share one cause
 def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Advice) -> Iterator[str]:
     """Yield the failed and blocked tasks with advice, and then one line of counts for each queue."""
     tasks = [task for tasks in by_queue.values() for task in tasks]
-    yield from _failures([task for task in tasks if task.status is Status.FAILED], advice)
-    yield from _blocked([task for task in tasks if task.status is Status.BLOCKED], advice)
+    yield from _failures(store, [task for task in tasks if task.status is Status.FAILED], advice)
+    yield from _blocked(store, [task for task in tasks if task.status is Status.BLOCKED], advice)
     if any(task.status is Status.WAITING and task.last.wait_reason == "input" for task in tasks):
         yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
     for queue, queue_tasks in by_queue.items():
@@ -30,12 +30,12 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
         yield f"{queue}: {', '.join(shown) or 'no tasks'}{spent}"
 
 
-def _failures(tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
+def _failures(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
     recent = sorted(tasks, key=lambda task: task.last.updated_at)[-LINES_MAX:]
     for task in recent:
         last = task.last
         what = "failed" if last.task_id in task.task_ids else "could not land"
-        yield f"{what}: {shortened(task.title, TITLE_CHARS)}: {shortened(task.reason, REASON_CHARS)}"
+        yield f"{what}: {read_title(store, task.task_ids[0])}: {shortened(task.reason, REASON_CHARS)}"
         if last.state == "dead":
             yield f"  To see why: {advice.command('tasks', 'logs', last.task_id)}"
         if last.state != "done":  # a refusal is final
@@ -44,14 +44,14 @@ def _failures(tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
         yield f"{more:,} more have failed. To see why: {advice.command('tasks', 'failures')}"
 
 
-def _blocked(tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
+def _blocked(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
     by_problem: dict[str, list[UserTask]] = {}
     for task in tasks:
         first_line, _, details = task.reason.partition("\n")  # the first line names the task
         by_problem.setdefault(details.rpartition("\n")[0] or first_line, []).append(task)
     for problem, (task, *others) in list(by_problem.items())[:_PROBLEMS_MAX]:
         also = f" and {len(others):,} more" if others else ""
-        yield f"blocked: {shortened(task.title, TITLE_CHARS)}{also}: {problem}"
+        yield f"blocked: {read_title(store, task.task_ids[0])}{also}: {problem}"
     if len(by_problem) > _PROBLEMS_MAX:
         yield f"To see the other problems: {advice.command(*_OPEN_QUESTIONS)}"
     if tasks:

@@ -38,7 +38,6 @@ class Status(StrEnum):
 class UserTask:
     """One task as the user sees it."""
 
-    title: str
     task_ids: list[str]  # of the original, its requeues and its send-backs
     last: FoundTask  # the task or landing that decides the status
     status: Status
@@ -85,7 +84,7 @@ class _Snapshot:
         for task in self._tasks.values():  # oldest first, so a task precedes those that continue it
             if task.queue == self._queue and task.task_id not in counted:
                 ids: list[str] = []
-                found.append(UserTask(task.title, ids, *self._follow(task, ids)))
+                found.append(UserTask(ids, *self._follow(task, ids)))
                 counted.update(ids)
         return found
 

@@ -24,6 +24,7 @@ from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
 from tessera.swarm.supervisor.processes import Part, Signals, stop_all
+from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.supervisor.task_status import Status
 from tessera.swarm.workspace.workspaces import Workspaces
 
@@ -32,7 +33,7 @@ HEARTBEAT_SECONDS: Final = 10  # a worker learns from a heartbeat that its task 
 MISS_LIMIT: Final = 10
 POLL_SECONDS: Final = 0.5
 MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
-OTHER_CLONES_SECONDS: Final = 15  # between searches for other clones on the same queues
+NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
 
 
 class RunningSwarm:
@@ -65,13 +66,14 @@ class RunningSwarm:
         if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
         self._drain = Drain(store, swarm.queues, runtime)
+        self._questions = OpenQuestions(store, swarm.queues, say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
         self._agents = [Part.worker(spec, env, runtime) for spec in parts.agent_specs(swarm, root)]
         lander = Part.worker(parts.lander_spec(swarm, root), env, runtime)
         self._parts = [*self._services(env), *self._agents, lander]
         self._exited: set[str] = set()  # the names of parts that have not been cleaned up after
         self._other_clones: set[str] = set()
-        self._maintain_at_us = self._find_clones_at_us = 0
+        self._maintain_at_us = self._news_at_us = 0
         self._is_finishing = False
 
     def run(self, signals: Signals, listed: Collection[str], *, drain: bool) -> bool:
@@ -142,8 +144,9 @@ class RunningSwarm:
         if self._exited or now_us >= self._maintain_at_us:
             self._maintain()
             self._maintain_at_us = now_us + MAINTENANCE_SECONDS * SECOND_US
-        if now_us >= self._find_clones_at_us:
-            self._find_clones_at_us = now_us + OTHER_CLONES_SECONDS * SECOND_US
+        if now_us >= self._news_at_us:
+            self._news_at_us = now_us + NEWS_SECONDS * SECOND_US
+            self._questions.report_new()
             self._warn_of_other_clones()
         if drain and (self._drain.is_empty() or self._drain.is_stuck()):
             return True

@@ -13,7 +13,7 @@ from tessera.library import Tessera
 from tessera.swarm.git.checkout import Checkout
 
 FILE: Final = "key"
-RENEW_DAYS: Final = 7  # before expiry. The old key stays valid until then, so nobody is signed out early.
+RENEW_DAYS: Final = 7  # before expiry. The old key stays valid until then, so its sessions continue.
 
 
 def renew(store: Tessera, checkout: Checkout, now_us: int) -> bool:

@@ -1,0 +1,256 @@
+"""What `tessera up` reports about the user's tasks, and when `--drain` ends."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+import tessera
+from tessera.swarm import blockers
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor import drain, leftovers, summary, task_status
+from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor.drain import Drain
+from tessera.swarm.supervisor.progress import OpenQuestions, TaskProgress
+from tessera.testing import World
+from tessera.worker import Report, reports
+from tests.swarm.cli_runner import InProcess, advice_in
+from tests.swarm.project import Project
+
+QUEUES = ("work", "work.landing")
+MANY = 10_000 if os.environ.get("TESSERA_LONG") == "1" else 1_100  # more than one page
+
+
+class Scenario:
+    """Puts tasks into each state that agents and landers can leave them in."""
+
+    def __init__(self, store: tessera.Tessera) -> None:
+        self.store = store
+        for queue in QUEUES:
+            store.define_queue(queue, max_attempts=1)
+
+    def add(self, task_id: str, **fields: Any) -> None:
+        self.store.enqueue(queue="work", kind="task", brief={}, task_id=task_id, title=task_id, **fields)
+
+    def claim(self, task_id: str) -> tuple[str, int]:
+        lease = self.store.claim(self.store.task(task_id).queue, "w")
+        assert lease.task_id == task_id
+        return task_id, lease.fencing_token
+
+    def succeed(self, task_id: str, output: object) -> None:
+        self.store.submit(*self.claim(task_id), output, f"done:{task_id}")
+
+    def fail(self, task_id: str) -> None:
+        self.store.submit(*self.claim(task_id), None, f"failed:{task_id}", ok=False, error="it broke")
+
+    def finish(self, task_id: str, commit: str = "abc") -> str:
+        """Finish a task with a branch, and return the id of its landing."""
+        landing_tasks.enqueue_landing(self.store, "work", task_id, task_id, [])
+        self.succeed(task_id, {"branch": "b", "commit": commit})
+        return landing_tasks.landing_id(task_id)
+
+    def land(self, landing_id: str) -> None:
+        self.succeed(landing_id, {"landed": "abc", "into": "main", "branch": "b"})
+
+    def block(self, task_id: str) -> None:
+        lease = self.claim(task_id)
+        question = f"blocked: {task_id}\nthe disk is full\nTessera keeps trying"
+        self.store.ask(*lease, question, answer_schema={"$comment": f"blocked:{blockers.Kind.SETUP}"})
+        self.store.release(*lease, delay_seconds=3_600)
+
+
+def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
+    """Requeues, send-backs and landings belong to their task. Every suggested command works."""
+    store, scenario = project.store, Scenario(project.store)
+    scenario.add("requeued")
+    scenario.fail("requeued")
+    successor = store.requeue("requeued")
+    sent_back = {"landed": None, "sent_back_as": f"again1:{successor}", "branch": "b", "why": "a conflict"}
+    scenario.succeed(scenario.finish(successor), sent_back)
+    scenario.add(f"again1:{successor}")
+    scenario.fail(landing := scenario.finish(f"again1:{successor}"))
+    scenario.land(store.requeue(landing))
+    scenario.add("unchanged")
+    scenario.succeed("unchanged", {"branch": None})
+    for name in ("dead", "dismissed"):
+        scenario.add(name)
+        scenario.fail(name)
+    store.dismiss_tasks(["dismissed"])
+    scenario.add("refused")
+    scenario.succeed(scenario.finish("refused"), {"landed": None, "branch": "b", "why": "you refused it"})
+    scenario.add("landing-dead")
+    scenario.fail(scenario.finish("landing-dead"))
+    scenario.add("landing-cancelled")
+    store.cancel(scenario.finish("landing-cancelled"), "No.")
+    scenario.add("cancelled")
+    store.cancel("cancelled", "No.")
+    for name in ("blocked", "blocked-too"):
+        scenario.add(name)
+        scenario.block(name)
+    scenario.add("asks")
+    store.park(*scenario.claim("asks"), "Which licence?")
+    scenario.add("next")
+
+    tasks = task_status.of_queue(store, "work")
+    lines = list(summary.lines(store, {"work": tasks}, Advice(("--store", project.env.pop("TESSERA_STORE")))))
+    assert [line for line in lines if ": tessera " not in line] == [
+        "failed: dead: it broke",
+        "could not land: refused: you refused it",
+        "could not land: landing-dead: it broke",
+        "could not land: landing-cancelled: its landing was cancelled",
+        "blocked: blocked and 1 more: the disk is full",
+        "work: 1 landed, 1 finished without changes, 4 failed, 2 blocked, 1 waiting, 1 to do, 1 cancelled,"
+        " 1 dismissed",
+    ]
+    commands = [command for command in advice_in("\n".join(lines)) if not command.startswith("tessera up")]
+    outputs = "".join(map(cli.paste, commands))
+    assert "it broke" in outputs
+    assert "Which licence?" in outputs
+    statuses = Counter(task.status for task in task_status.of_queue(store, "work"))
+    assert (statuses["failed"], statuses["to do"], statuses.total()) == (1, 4, len(tasks))
+
+
+def test_many_tasks(store: tessera.Tessera) -> None:
+    """The summary stays short, and needs no request for each task."""
+    scenario = Scenario(store)
+    for number in range(12):
+        scenario.add(f"dead{number}")
+        scenario.fail(f"dead{number}")
+    for number in range(MANY // 10):
+        scenario.add(f"landed{number}")
+        scenario.land(scenario.finish(f"landed{number}"))
+    for _ in range(MANY // 100):
+        store.enqueue_batch([{"queue": "work", "kind": "task", "brief": {}}] * 100)
+    spy = Mock(wraps=store)
+    *_, more, counts = lines = list(summary.lines(spy, {"work": task_status.of_queue(spy, "work")}, Advice()))
+    assert counts == f"work: {MANY // 10:,} landed, 12 failed, {MANY:,} to do"
+    assert more == "2 more have failed. To see why: tessera tasks failures"
+    assert len(lines) == 32
+    assert len(spy.method_calls) < 50
+
+
+def test_a_branch_that_another_machine_squashed_is_deleted(project: Project) -> None:
+    scenario, repository = Scenario(project.store), Repository(project.path)
+    for attempt in (1, 2):
+        commit = project.git("commit-tree", "-p", "main", "-m", f"Attempt {attempt}", "main^{tree}")
+        project.git("branch", f"tessera/a/{attempt}", commit)
+    scenario.add("a")
+    scenario.land(scenario.finish("a", commit))
+    leftovers.delete_landed(project.store, repository, task_status.of_queue(project.store, "work"))
+    assert project.branches() == ["main", "tessera/a/1"]
+
+
+def test_merging_failed_work_is_not_advised(project: Project, cli: InProcess) -> None:
+    scenario = Scenario(project.store)
+    project.write_config({"command": "true", "queue": "work"})
+    project.git(
+        "branch", "tessera/a/1", project.git("commit-tree", "-p", "main", "-m", "Work", "main^{tree}")
+    )
+    scenario.add("a")
+    scenario.fail(scenario.finish("a"))
+    output = cli.run("down")
+    assert "kept: the branch tessera/a/1 of a failed task" in output
+    (command,) = advice_in(output)
+    assert command.startswith("git diff ")
+    cli.paste(command)
+
+
+def test_questions_and_failed_landings_are_reported_by_title(
+    store: tessera.Tessera, capsys: pytest.CaptureFixture[str]
+) -> None:
+    scenario, messages = Scenario(store), []
+    scenario.add("blocked")
+    scenario.block("blocked")
+    store.enqueue(queue="work", kind="task", brief={"do": "Fix the parser\n  with details"}, task_id="a")
+    lease = scenario.claim("a")
+    store.ask(*lease, "Which grammar?")
+    questions = OpenQuestions(store, ["work"], messages.append)
+    questions.report_new()
+    questions.report_new()
+    assert messages == [f"{blockers.NEEDS_ANSWER}: Fix the parser: Which grammar?"]
+
+    landing_tasks.enqueue_landing(store, "work", "a", "Fix the parser", [])
+    store.submit(*lease, {}, "done")
+    landing, progress = store.claim("work.landing", "w"), TaskProgress(store, WorkerSpec("w", ".", ("work",)))
+    receipt = store.submit("land:a", landing.fencing_token, None, "failed", ok=False, error="rejected")
+    progress.settled(Report(landing, reports.DONE, 1))
+    progress.settled(Report(landing, reports.FAILED, 1, "the task is now dead; rejected", receipt))
+    assert capsys.readouterr().err == "landing failed: Fix the parser (no retries left): rejected\n"
+
+
+def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
+    """A task fails once, is sent back once, and lands. No merge of its failed attempt is advised."""
+    script = (
+        'case "$TESSERA_TASK_ID $TESSERA_ATTEMPT" in'
+        " 'a 1') touch half; echo out of ideas >&2; exit 1;; 'a 2') touch broken a.txt;; *) rm broken;; esac"
+    )
+    project.write_config({"command": script}, landing={"check": "test ! -e broken"})
+    project.task("a")
+    output = cli.run("up", "--drain")
+    events = [line.partition(":")[0] for line in output.splitlines() if ": Do a" in line]
+    assert events[:3] == ["started", "failed", "started"]
+    assert Counter(events[3:]) == {"finished": 2, "sent back to an agent": 1, "started": 1, "landed": 1}
+    assert "started: Do a (sent back)" in output
+    assert "out of ideas" in output
+    assert not any(text in output for text in ("done:", "land:a", "git merge"))
+    assert output.endswith("fixes: 1 landed\n")
+    (cleanup,) = advice_in(cli.run("down"))
+    assert f"branches of failed attempts at tasks that have landed: 1. To delete them: {cleanup}" in output
+    for command in advice_in(output):
+        cli.paste(command)
+    assert project.branches() == ["main"]
+
+
+def test_drain_ends_when_only_blocked_tasks_remain(
+    project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The exit code is 1, and the suggested command continues after the user has fixed the problem."""
+    monkeypatch.setattr(drain, "BLOCKED_SECONDS", 0)
+    project.write_config({"command": "echo Theirs. > README"})
+    project.write("README", "Mine.")
+    project.task("a")
+    output = cli.run("up", "--drain", code=1)
+    assert "\nblocked: Do a: " in output
+    assert output.endswith("fixes: 1 blocked\n")
+    project.git("checkout", "--quiet", "README")
+    assert cli.paste(advice_in(output)[-1]).endswith("fixes: 1 landed\n")
+
+
+def test_when_a_drain_is_stuck(store: tessera.Tessera, world: World) -> None:
+    """It keeps waiting for questions, runnable tasks, running retries and the tasks of other queues."""
+    scenario = Scenario(store)
+
+    def is_stuck_after(seconds: int) -> bool:
+        world.pass_seconds(drain.BLOCKED_POLL_SECONDS)
+        watcher.is_stuck()
+        world.pass_seconds(seconds)
+        return watcher.is_stuck()
+
+    scenario.add("blocked")
+    scenario.block("blocked")
+    scenario.add("dependent", depends_on=["blocked"])
+    world.pass_seconds(1)
+    watcher = Drain(store, ["work"], world.runtime())
+    assert not is_stuck_after(3_600)  # the problem is from an earlier run, and may have been fixed
+    lease = scenario.claim("blocked")
+    assert not is_stuck_after(20)  # the retry is running
+    store.release(*lease, delay_seconds=3_600)
+
+    scenario.add("asks")
+    assert not is_stuck_after(20)
+    store.park(*scenario.claim("asks"), "Which licence?")
+    assert not is_stuck_after(20)
+    store.cancel("asks", "No.")
+    assert not is_stuck_after(18)
+    assert is_stuck_after(2)
+
+    store.define_queue("other")
+    scenario.add("follows", depends_on=[store.enqueue(queue="other", kind="task", brief={})])
+    assert not is_stuck_after(20)
+    assert not watcher.is_empty()
