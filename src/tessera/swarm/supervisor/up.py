@@ -181,7 +181,7 @@ class RunningSwarm:
         try:
             destinations.for_repository(self._repository, self._say).sync_checkout()
         except GitError as error:
-            self._say(f"warning: could not update {self._repository.target} from the remote: {error}")
+            self._say(f"warning: could not fast-forward {self._repository.target} to the remote: {error}")
 
     def _summarize(self, listed: Collection[str]) -> bool:
         """Delete obsolete branches and print the summary. Return True if the run was a success."""
