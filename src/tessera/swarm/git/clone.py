@@ -120,7 +120,7 @@ class Clone:
         """Yield the settings that apply in the checkout but would not apply in the clone.
 
         These are the repository's own settings, and those from conditional includes such as
-        `includeIf "gitdir:~/work/"`.
+        `includeIf "gitdir:~/company/"`.
         """
         shared = {origin for scope, origin, _ in _config(self.git) if scope in ("system", "global")}
         yield "lfs.storage", str(self._checkout.common_dir / "lfs")

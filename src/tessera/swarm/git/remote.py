@@ -1,7 +1,7 @@
 """The remote that a swarm follows.
 
 Fetches and pushes run in the user's repository, so credentials, URL rewrites and Git LFS work as they do for
-the user. Finished work travels between machines as `refs/tessera/work/COMMIT`. These refs are not branches,
+the user. Finished work travels between machines as `refs/tessera/finished/COMMIT`. These refs are not branches,
 so they start no CI run and appear in no branch list.
 """
 
@@ -20,7 +20,7 @@ from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import NETWORK_SECONDS, GitError
 
-WORK_REFS: Final = "refs/tessera/work/"
+WORK_REFS: Final = "refs/tessera/finished/"
 FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
 WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those beyond its limit
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
