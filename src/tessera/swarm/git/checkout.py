@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from contextlib import suppress
 from pathlib import Path
@@ -17,12 +18,7 @@ HEADS: Final = "refs/heads/"
 BRANCH_PREFIXES: Final = ("tessera/", "tessera-agents/")
 TASK_BRANCHES: Final = tuple(HEADS + prefix for prefix in BRANCH_PREFIXES)
 GIT_VERSION_MIN: Final = (2, 31)
-_DEFAULT_IDENTITY: Final = {
-    "GIT_AUTHOR_NAME": "Tessera",
-    "GIT_AUTHOR_EMAIL": "tessera@localhost",
-    "GIT_COMMITTER_NAME": "Tessera",
-    "GIT_COMMITTER_EMAIL": "tessera@localhost",
-}
+_DEFAULT_IDENTITY: Final = "Tessera <tessera@localhost>"
 # Lock files that Tessera's own commands take in the user's repository.
 _OWN_LOCKS: Final = (
     *(f"{prefix}**/*.lock" for prefix in (*TASK_BRANCHES, "refs/tessera/")),
@@ -41,9 +37,7 @@ class Checkout:
         the repository has no commit and `create_first_commit` is false.
         """
         self.root, self.git_dir, self.common_dir = _locate(directory)
-        env = environment()
-        if not Git(self.git_dir, self.root).succeeds("var", "GIT_COMMITTER_IDENT"):
-            env |= _DEFAULT_IDENTITY
+        env = environment() | _identity(Git(self.git_dir, self.root))
         self.git = Git(self.git_dir, self.root, env, self.remove_stale_locks)
         if self.git.resolve("HEAD") is not None:
             return
@@ -140,6 +134,16 @@ class Checkout:
 
     def _exclude_line(self, path: str) -> bytes:
         return f"/{Path(path).relative_to(self.root)}*\n".encode()
+
+
+def _identity(git: Git) -> dict[str, str]:
+    """Return the user's identity as variables, so that an agent's `git config user.name` has no effect."""
+    env = {}
+    for role in ("GIT_AUTHOR", "GIT_COMMITTER"):
+        ident = os.fsdecode(git.run("var", f"{role}_IDENT", exit_codes=(0, 128))) or _DEFAULT_IDENTITY
+        name, _, rest = ident.partition(" <")
+        env |= {f"{role}_NAME": name, f"{role}_EMAIL": rest.partition(">")[0]}
+    return env
 
 
 def _locate(directory: Path) -> tuple[Path, Path, Path]:

@@ -55,6 +55,10 @@ class Clone:
         skipped = [f"^{prefix}*" for prefix in TASK_BRANCHES] + [f"^{HEADS}tessera"]
         with locked(self.state / "clone.lock"):
             self._copy_settings()
+            if b"[user]" in (self.git_dir / "config").read_bytes() and self._checkout.git.succeeds(
+                "config", "--get", "user.email"
+            ):  # an earlier agent has set its own identity, which would apply to all later ones
+                self.git.succeeds("config", "--local", "--remove-section", "user")
             with suppress(GitError):  # for example, an agent has checked out one of the branches
                 self.git.fetch(
                     self._checkout.git_dir,

@@ -37,6 +37,7 @@ _OVERRIDES: Final = (
     "color.ui=false",
     "core.fsmonitor=",
     "core.fsync=committed,reference",
+    "core.ignoreStat=false",
     "core.quotePath=false",
     "core.safecrlf=false",
     "fetch.recurseSubmodules=false",

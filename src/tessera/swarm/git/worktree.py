@@ -19,6 +19,9 @@ from tessera.swarm.git.clone import Clone, quoted
 from tessera.swarm.git.command import Git, GitError
 
 SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase that nobody enters
+# A generated directory with more files, such as `node_modules`, is ignored as a whole. In a smaller one,
+# files that an agent adds are committed.
+GENERATED_FILES_MAX: Final = 20
 _OPERATIONS: Final = {
     "rebase-merge": "rebase",
     "rebase-apply": "rebase",
@@ -28,6 +31,7 @@ _OPERATIONS: Final = {
 }
 _GENERATED: Final = "tessera-generated"
 _EARLIER_WORK: Final = "tessera-earlier-work"  # exists only until generated files are recorded
+_REAL_HEAD: Final = "tessera-real-head"
 _PATTERN_SYNTAX: Final = re.compile(r"([\\*?\[ ])")
 
 
@@ -78,6 +82,29 @@ class Worktree:
         self.git.run("update-ref", "--no-deref", "HEAD", commit)
         self.git.run("reset", "--quiet", "--hard", commit)
 
+    @contextmanager
+    def staged_since(self, base: str) -> Iterator[None]:
+        """Point HEAD at `base` during the block, so that all later changes appear staged.
+
+        Everything must be committed on a branch. If this process is killed, call `recover_head`.
+        """
+        ref = self.git.text("symbolic-ref", "HEAD")
+        with atomic_write(self.git_dir / _REAL_HEAD, sync=False) as file:
+            file.write(ref.encode())
+        try:
+            self.git.run("update-ref", "--no-deref", "HEAD", base)
+            yield
+        finally:
+            self.git.run("symbolic-ref", "HEAD", ref)
+            (self.git_dir / _REAL_HEAD).unlink()
+
+    def recover_head(self) -> None:
+        """Check out the branch again if a process was killed inside `staged_since`."""
+        if ref := _content(self.git_dir / _REAL_HEAD).decode():
+            self.git.run("symbolic-ref", "HEAD", ref)
+            self.git.run("read-tree", "--reset", "-u", "HEAD")
+            (self.git_dir / _REAL_HEAD).unlink()
+
     def merge(self, commit: str, *options: str) -> list[str]:
         """Merge a commit without committing, and return the files that have conflicts.
 
@@ -114,14 +141,22 @@ class Worktree:
     def stage(self, *, new_files: bool = True) -> None:
         """Stage all changes, except in files that only look modified or that only setup has changed."""
         self._mark_generated()
+        self._reveal_hidden_files()
         pathspecs = [".", *(f":(exclude,literal){name}" for name in self._untouched())]
         self.git.run(
-            "add",
-            "--all" if new_files else "--update",
-            "--pathspec-from-file=-",
-            "--pathspec-file-nul",
+            *("-c", "core.sparseCheckout=false", "add", "--all" if new_files else "--update"),
+            *("--pathspec-from-file=-", "--pathspec-file-nul"),
             stdin=_joined(pathspecs),
         )
+
+    def _reveal_hidden_files(self) -> None:
+        """Clear the index flags that make git overlook changes. Absent sparse files keep theirs."""
+        entries = [(entry[0], entry[2:]) for entry in self.git.fields("ls-files", "-v", "-z")]
+        assumed = [name for tag, name in entries if tag in "hs"]
+        skipped = [name for tag, name in entries if tag in "Ss" and os.path.lexists(self.path / name)]
+        for option, names in (("--no-assume-unchanged", assumed), ("--no-skip-worktree", skipped)):
+            if names:
+                self.git.run("update-index", option, "-z", "--stdin", stdin=_joined(names))
 
     def staged_files(self) -> list[str]:
         """Return the files that the next commit would change."""
@@ -173,12 +208,12 @@ class Worktree:
         work = set(os.fsdecode((self.git_dir / _EARLIER_WORK).read_bytes()).split("\0")[:-1])
         generated = {name: _fingerprint(self.path / name) for name in self._modified() if name not in work}
         (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(_by_bytes(generated)))
-        untracked = self._untracked("--directory", "--no-empty-directory")
-        mixed = tuple(entry for entry in untracked if any(name.startswith(entry) for name in work))
-        if mixed:  # a directory that also holds work cannot be ignored as a whole
-            untracked = [entry for entry in untracked if entry not in mixed]
-            untracked += [name for name in self._untracked() if name.startswith(mixed) and name not in work]
-        self.ignore(untracked)
+        files, ignored = self._untracked(), []
+        for entry in self._untracked("--directory", "--no-empty-directory"):
+            names = [name for name in files if name.startswith(entry)] if entry.endswith("/") else [entry]
+            is_whole = len(names) > GENERATED_FILES_MAX and work.isdisjoint(names)
+            ignored += [entry] if is_whole else [name for name in names if name not in work]
+        self.ignore(ignored)
         (self.git_dir / _EARLIER_WORK).unlink(missing_ok=True)
 
     def ignore(self, untracked: Collection[str]) -> None:

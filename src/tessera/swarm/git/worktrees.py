@@ -26,6 +26,7 @@ from tessera.swarm.git.worktree import Worktree
 
 CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
 TASK_FILE: Final = "tessera-task"  # in a worktree's git directory
+_BRANCH_FILE: Final = "tessera-branch"  # names the attempt's branch, even if the agent has left it
 _COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
@@ -86,6 +87,7 @@ class Worktrees:
             worktree = reuse
             self.detach(worktree, "Work between two tasks")
             worktree.git.run("checkout", "--quiet", "--force", "--no-track", "-b", branch, base, "--")
+        (worktree.git_dir / _BRANCH_FILE).write_text(branch)
         return worktree, TaskBranch(str(worktree.path), branch, base)
 
     def add(self, name: str, commit: str, *, branch: str | None = None, task_id: str = "") -> Worktree:
@@ -137,20 +139,31 @@ class Worktrees:
         """
         if not worktree.is_empty():
             worktree.repair_link()
+            worktree.recover_head()
             worktree.stage()
             worktree.commit(message, sign=self._sign)
         worktree.repair_link()
         head, branch = worktree.head(), worktree.branch()
+        self._publish_abandoned_branch(worktree, branch)
         if branch is not None and self._branches.is_task_branch(branch):
             self._branches.publish(branch, head)
         elif not self._branches.contain(head):
             branch = self._branches.publish(f"{self._branches.prefix()}saved.{head[:8]}", head)
             self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
+    def _publish_abandoned_branch(self, worktree: Worktree, current: str | None) -> None:
+        """Publish the attempt's branch if HEAD has left it, as it does during a rebase."""
+        file = worktree.git_dir / _BRANCH_FILE
+        if file.exists() and (branch := file.read_text()) != current:
+            commit = worktree.git.resolve(HEADS + branch)
+            if commit is not None and not self._branches.contain(commit):
+                self._branches.publish(branch, commit)
+
     def detach(self, worktree: Worktree, message: str) -> None:
         """Save a worktree's files, and leave its branch. The worktree stays."""
         self.save(worktree, message)
         worktree.git.run("update-ref", "--no-deref", "HEAD", worktree.head())
+        (worktree.git_dir / _BRANCH_FILE).unlink(missing_ok=True)
 
     def remove(self, worktree: Worktree, message: str, before_removal: Callable[[], object]) -> None:
         """Save a worktree's files, call `before_removal`, and delete the worktree.

@@ -12,10 +12,9 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
 from tessera.swarm.landing.outcomes import NeedsChanges
 from tessera.swarm.landing.pipeline import Candidate
-from tessera.swarm.runners.commit_message import compose, trailers_of, with_trailers
+from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS, compose, trailers_of, with_trailers
 
 FILES_SHOWN_MAX: Final = 50
-_WORK_IN_PROGRESS: Final = ("Unfinished: ", "Unfinished work ")  # subjects of Tessera's own interim commits
 
 
 class History:
@@ -110,7 +109,7 @@ class History:
         log = ("log", "-z", "--reverse", "--topo-order", "--no-merges", "--date=raw")
         fields = self._git.fields(*log, "--format=%H%x00%an%x00%ae%x00%ad%x00%B", commits, "--")
         entries, tip = [fields[start : start + 5] for start in range(0, len(fields), 5)], onto
-        if any(message.startswith(_WORK_IN_PROGRESS) for *_, message in entries):
+        if any(message.startswith(INTERIM_SUBJECTS) for *_, message in entries):
             return None
         for commit, name, email, date, message in entries:
             worktree.reset(tip)

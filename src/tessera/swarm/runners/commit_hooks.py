@@ -1,20 +1,20 @@
 """Run the repository's `pre-commit` and `commit-msg` hooks on a task's complete change.
 
 The hooks run in the agent's prepared worktree, where their tools are installed, and before the work is pushed
-anywhere. They are taken from the user's checkout, so a branch cannot weaken them. Other hooks, which may push
-or deploy, never see unchecked work.
+anywhere. They are taken from the user's checkout, so a branch cannot weaken them. If the checkout has none,
+those that setup installed inside the worktree apply, as with husky. Other hooks, which may push or deploy,
+never see unchecked work.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 from tessera.core.file_lock import locked
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
@@ -24,6 +24,7 @@ from tessera.worker import Failed
 from tessera.worker.program import CANNOT_RUN
 
 OUTPUT_CHARS_MAX: Final = 4_000
+_HOOKS: Final = ("pre-commit", "commit-msg")
 RunCommand = Callable[[list[str]], CommandResult]
 
 
@@ -48,22 +49,32 @@ class CommitHooks:
         self._run = run
         self._say = say
         self._directory = repository.checkout.hooks_directory()
+        if not any(map(self.runs, _HOOKS)):
+            path = worktree.git.text("rev-parse", "--path-format=absolute", "--git-path", "hooks", hooks=True)
+            if Path(path).is_relative_to(worktree.path):
+                self._directory = Path(path)
+
+    def runs(self, hook: str) -> bool:
+        """Return True if hooks are enabled and the repository has this one."""
+        path = self._directory / hook
+        return self._repository.landing.hooks is not False and path.is_file() and os.access(path, os.X_OK)
 
     def run(self, message: str) -> str:
         """Run the hooks and return the message, which they may have edited. Their fixes are left staged.
 
         Raise `Rejected` if a hook rejects the change, and `Blocked` if a hook fails regardless of it.
         """
-        if self._repository.landing.hooks is False or not any(
-            map(self._exists, ("pre-commit", "commit-msg"))
-        ):
+        if not any(map(self.runs, _HOOKS)):
             return message
         file = self._worktree.git_dir / "COMMIT_EDITMSG"
         file.write_bytes(message.encode(errors="replace"))
         # Tools such as lint-staged use the stash, which all worktrees share.
-        with locked(self._repository.clone.state / "hooks.lock"), self._change_staged():
+        with (
+            locked(self._repository.clone.state / "hooks.lock"),
+            self._worktree.staged_since(self._place.base),
+        ):
             failure = self._failure_of("pre-commit")
-            if failure is not None and self._stage_fixes():  # formatters fail when they have fixed a file
+            if self._stage_fixes() and failure is not None:  # some formatters fail when they fix a file
                 failure = self._failure_of("pre-commit")
             if failure is not None:
                 self._reject("pre-commit", failure, is_broken=self._fails_without_change(failure))
@@ -71,26 +82,12 @@ class CommitHooks:
                 self._reject("commit-msg", failure, is_broken=failure.code in CANNOT_RUN, hint=SUBJECT_HINT)
         return file.read_text(errors="replace")
 
-    def _exists(self, hook: str) -> bool:
-        path = self._directory / hook
-        return path.is_file() and os.access(path, os.X_OK)
-
     def _failure_of(self, hook: str, *args: str) -> CommandResult | None:
-        if not self._exists(hook):
+        if not self.runs(hook):
             return None
         # Like git, let the shell run a script that has no #! line.
         result = self._run(["/bin/sh", "-c", '"$0" "$@"', str(self._directory / hook), *args])
         return result if result.code or result.timed_out else None
-
-    @contextmanager
-    def _change_staged(self) -> Iterator[None]:
-        """Point HEAD at the task's base during the block, so that the whole change appears staged."""
-        git = self._worktree.git
-        git.run("update-ref", "--no-deref", "HEAD", self._place.base)
-        try:
-            yield
-        finally:
-            git.run("symbolic-ref", "HEAD", HEADS + self._place.branch)
 
     def _stage_fixes(self) -> bool:
         """Stage what a hook has changed in tracked files. Return True if it changed anything."""

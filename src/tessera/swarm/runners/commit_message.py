@@ -14,6 +14,7 @@ SUBJECT_HINT: Final = (
     "The subject is the task's title. To choose another one, put a line such as `Subject: fix: handle empty"
     " input` in your final message."
 )
+INTERIM_SUBJECTS: Final = ("Unfinished: ", "Unfinished work ")  # of Tessera's commits that only save work
 _SUBJECT: Final = re.compile(r"^[ *`]*Subject:[ *]*(\S.{0,200}?)[ *`]*$\n?", re.MULTILINE)
 _TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
 
@@ -28,7 +29,8 @@ def compose(title: str, answer: str, earlier_summary: str, trailers: Iterable[tu
         _SUBJECT.sub("", summary_of(text)).strip() for text in (earlier_summary, answer)
     )
     paragraphs = [subjects[-1] if subjects else title, *filter(None, summaries)]
-    return with_trailers("\n\n".join(paragraphs), trailers)
+    # Tessera's trailers get their own paragraph, even if the summary ends in lines such as "Tests: 3 passed".
+    return "\n\n".join([*paragraphs, "\n".join(_lines(trailers))]).rstrip() + "\n"
 
 
 def summary_of(answer: str) -> str:
@@ -42,9 +44,8 @@ def summary_of(answer: str) -> str:
 def with_trailers(message: str, trailers: Iterable[tuple[str, str | None]]) -> str:
     """Append trailers to a message, unless it has them already."""
     message = message.rstrip()
-    lines = [f"{key}: {' '.join(value.split())}" for key, value in trailers if value]
     block = _TRAILER_BLOCK.search(message)
-    new = [line for line in lines if not block or line not in block[0].splitlines()]
+    new = [line for line in _lines(trailers) if not block or line not in block[0].splitlines()]
     return "\n".join([message if block else f"{message}\n", *new]).rstrip() + "\n"
 
 
@@ -56,3 +57,7 @@ def trailers_of(message: str) -> list[tuple[str, str]]:
         if block
         else []
     )
+
+
+def _lines(trailers: Iterable[tuple[str, str | None]]) -> list[str]:
+    return [f"{key}: {' '.join(value.split())}" for key, value in trailers if value]

@@ -79,10 +79,18 @@ def merge(
                 worktree.commit(f"{MERGE_SUBJECT} {commit[:12]}, which has landed", sign=repository.signs)
         if not (conflicts := worktree.merge(work.commit, "--ff")):
             worktree.commit(f"{MERGE_SUBJECT} {work.branch}", sign=repository.signs)
-    if rejected and not conflicts and repository.clone.import_commit(rejected):
-        conflicts = worktree.merge(rejected, "--squash", "--ff")
-        (worktree.git_dir / "SQUASH_MSG").unlink(missing_ok=True)
-        merged.situation.append("Your worktree has the changes of the last attempt. Fix what was rejected.")
+    if rejected and repository.clone.import_commit(rejected):
+        if conflicts:
+            merged.situation.append(
+                f"The last attempt was rejected. Take its files with `git checkout {rejected[:12]} -- FILE`"
+                " and fix them, but do not merge that commit."
+            )
+        else:
+            conflicts = worktree.merge(rejected, "--squash", "--ff")
+            (worktree.git_dir / "SQUASH_MSG").unlink(missing_ok=True)
+            merged.situation.append(
+                "Your worktree has the changes of the last attempt. Fix what was rejected."
+            )
     if conflicts:
         merged.situation.append(
             "A merge in your worktree has conflicts. Resolve them first, keeping the intent of both sides,"

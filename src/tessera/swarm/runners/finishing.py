@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from tessera.swarm.git import submodules
@@ -11,7 +12,9 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners import commit_check
+from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.commit_hooks import CommitHooks, Rejected, RunCommand
+from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS
 from tessera.worker import Context, Failed
 
 MEGABYTE: Final = 1_000_000
@@ -20,7 +23,7 @@ MEGABYTE: Final = 1_000_000
 def commit_work(
     repository: Repository,
     worktree: Worktree,
-    place: TaskBranch,
+    saved: Checkpoint,
     context: Context,
     message: str,
     run: RunCommand,
@@ -33,38 +36,86 @@ def commit_work(
         Rejected: A hook or the file size limit rejected the work.
         Blocked: A hook is broken.
     """
-    _require_finished(worktree, place)
+    place = saved.worktree
+    _require_finished(repository, worktree, place)
     worktree.stage()
     lease, files = context.lease, [] if worktree.is_merging() else worktree.staged_files()
     if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
+    hooks = CommitHooks(repository, worktree, place, run, say)
     has_committed = worktree.commit(message, sign=repository.signs)
     if worktree.head() == place.base:
         return message
+    is_squashed = hooks.runs("pre-commit") and _squash_interim_commits(
+        worktree, [place.base, *saved.includes]
+    )
     _reject_large_files(worktree, place.base, repository.landing.max_file_mb)
-    final = CommitHooks(repository, worktree, place, run, say).run(message)
-    if final != message or worktree.staged_files():
-        worktree.commit(final, sign=repository.signs, amend=has_committed)
+    final = hooks.run(message)
+    if is_squashed or final != message or worktree.staged_files():
+        worktree.commit(final, sign=repository.signs, amend=has_committed or is_squashed)
     return final
 
 
-def _require_finished(worktree: Worktree, place: TaskBranch) -> None:
+def _require_finished(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
     """Raise `Failed` unless the worktree holds all of the agent's work in a state that can be committed."""
     if worktree.is_empty():
         raise Failed("the agent deleted its whole worktree")
     worktree.repair_link()
+    worktree.recover_head()
     if operation := worktree.unfinished_operation():
         raise Failed(f"the agent stopped in the middle of a git {operation}: finish or abort it first")
-    if worktree.branch() != place.branch:
-        ref, head = HEADS + place.branch, worktree.head()
-        if not worktree.git.is_ancestor(worktree.git.resolve(ref) or place.base, head):
-            raise Failed(f"the agent left its branch {place.branch}, and HEAD lacks commits of that branch")
-        worktree.git.run("update-ref", ref, head)
-        worktree.git.run("symbolic-ref", "HEAD", ref)
+    if (branch := worktree.branch()) != place.branch:
+        _return_to_branch(repository, worktree, place, branch)
+    if not worktree.git.is_ancestor(place.base, "HEAD"):
+        raise Failed(
+            f"the agent amended, rebased or reset away {place.base[:12]}, from which the task started:"
+            " add new commits instead, and undo old ones with `git revert`"
+        )
     if files := worktree.files_with_conflict_markers(place.base):
-        raise Failed(f"conflict markers are left in {', '.join(files)}")
+        names = os.fsencode(", ".join(files)).decode(errors="replace")
+        raise Failed(f"conflict markers are left in {names}")
     if why := submodules.why_files_cannot_land(worktree):
         raise Failed(why)
+
+
+def _return_to_branch(
+    repository: Repository, worktree: Worktree, place: TaskBranch, other: str | None
+) -> None:
+    """Move the task's branch to HEAD and check it out. `other` is the branch that the agent switched to."""
+    git, ref = worktree.git, HEADS + place.branch
+    own = git.resolve(ref) or place.base
+    if not git.is_ancestor(own, "HEAD"):
+        raise Failed(f"the agent left its branch {place.branch}, and HEAD lacks commits of that branch")
+    users = repository.checkout.git.resolve(HEADS + other) if other else None
+    if users is not None and not git.is_ancestor(users, own):
+        raise Failed(
+            f"the agent switched to {other}, whose commits would land too: stay on the task's branch"
+        )
+    git.run("update-ref", ref, worktree.head())
+    git.run("symbolic-ref", "HEAD", ref)
+
+
+def _squash_interim_commits(worktree: Worktree, finished: Sequence[str]) -> bool:
+    """Squash Tessera's commits of unfinished work with all later commits. Return True if there were any.
+
+    No hook has seen these commits, so one may hold a secret that was deleted afterwards. The history of the
+    commits in `finished` stays.
+    """
+    git, excluded = worktree.git, (f"^{commit}" for commit in finished)
+    log = ("log", "-z", "--reverse", "--topo-order", "--ignore-missing", "--format=%H %P%n%s")
+    replaced: dict[str, list[str]] = {}  # the parents of each commit
+    for entry in git.fields(*log, "HEAD", *excluded, "--"):
+        ids, _, subject = entry.partition("\n")
+        commit, *parents = ids.split()
+        if subject.startswith(INTERIM_SUBJECTS) or replaced.keys() & parents:
+            replaced[commit] = parents
+    if not replaced:
+        return False
+    kept = [parent for parents in replaced.values() for parent in parents if parent not in replaced]
+    options = [f"-p{parent}" for parent in git.text("merge-base", "--independent", *kept).split()]
+    squashed = git.text("commit-tree", "--no-gpg-sign", *options, "-m", "Unfinished: squashed", "HEAD^{tree}")
+    git.run("update-ref", "HEAD", squashed)
+    return True
 
 
 def _reject_large_files(worktree: Worktree, base: str, limit_mb: float) -> None:

@@ -50,7 +50,7 @@ def finish(
     place, saved.answer = saved.worktree, fitted(answer, SAVED_TEXT_BYTES_MAX)
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
     try:
-        message = commit_work(repository, worktree, place, context, message, run, say)
+        message = commit_work(repository, worktree, saved, context, message, run, say)
         commit = worktree.head()
         if commit != place.base:
             saved.worktree = msgspec.structs.replace(

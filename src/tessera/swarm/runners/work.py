@@ -82,7 +82,8 @@ def output_for(git: Git, work: Work, answer: str) -> dict[str, Any]:
     assert work.base is not None
     span = f"{work.base}..{work.commit}"
     log = git.text("log", "--format=%h %<(200,trunc)%s", f"--max-count={COMMITS_MAX}", span, "--")
-    patch = git.text("diff-tree", "-r", "--patch", "--find-renames", "--no-ext-diff", work.base, work.commit)
+    options = ("-r", "--patch", "--find-renames", "--no-ext-diff")
+    patch = git.run("diff-tree", *options, work.base, work.commit).decode(errors="replace")
     diff = fitted(patch[:DIFF_CHARS_MAX], DIFF_BYTES_MAX)
     files = [os.fsencode(name).decode(errors="replace") for name in git.changed_files(work.base, work.commit)]
     file_count = len(files)
