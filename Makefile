@@ -1,6 +1,6 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
-.PHONY: help demo quick test system-programs tmux cargo postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
+.PHONY: help demo quick test system-programs tmux git-filters cargo postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
 	test-conventions test-packages test-backends suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
@@ -62,10 +62,13 @@ test-backends:
 
 # Run serially, because apt-get takes a lock.
 system-programs:
-	$(MAKE) --no-print-directory --jobs 1 tmux cargo postgres chromium
+	$(MAKE) --no-print-directory --jobs 1 tmux git-filters cargo postgres chromium
 
 tmux:
 	$(call needs,the wake tests,tmux vim nano less)
+
+git-filters:
+	$(call needs,the swarm tests,git-crypt git-lfs)
 
 cargo:
 	$(call needs,the swarm tests,cargo)
@@ -156,8 +159,7 @@ bench-postgres: .venv/dev .venv/bench  ## compare Tessera with other queues on P
 
 soak: .venv/dev  ## run the long race, crash and power-cut tests, and a simulated year
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/system/model tests/system/sizes tests/system/race tests/system/cases tests/system/crash tests/system/powercut tests/messages tests/wake \
-		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm/test_kills.py \
-		tests/swarm/test_machines.py tests/swarm/test_merge_queue.py
+		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/upkeep/test_year.py --capture=no
 
 chaos: .venv/dev  ## kill and freeze nodes, workers and the database under load, on BACKEND=store or postgres

@@ -9,6 +9,7 @@ import pytest
 
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import IDENTITY, Project
+from tests.swarm.shell_swarm import Swarm
 
 
 @pytest.fixture
@@ -26,3 +27,19 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project
 def cli(project: Project, capfd: pytest.CaptureFixture[str]) -> InProcess:
     """Runs `tessera` commands for the project without starting a process."""
     return InProcess(project, capfd)
+
+
+@pytest.fixture
+def swarm(project: Project) -> Swarm:
+    """An agent worker and a lander for the project that run in this process."""
+    return Swarm(project)
+
+
+@pytest.fixture
+def origin(project: Project, tmp_path: Path) -> Path:
+    """The path of a bare repository that is the project's remote `origin` and has its `main`."""
+    path = tmp_path / "origin.git"
+    project.git("init", "--quiet", "--bare", "--initial-branch=main", str(path))
+    project.git("remote", "add", "origin", str(path))
+    project.git("push", "--quiet", "--set-upstream", "origin", "main")
+    return path

@@ -1,0 +1,167 @@
+"""A swarm whose agents are shell scripts. It runs in the test's process, unlike `tessera up`."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from collections.abc import Sequence
+from typing import Any
+from unittest import mock
+
+import msgspec
+import pytest
+
+from tessera.swarm import blockers
+from tessera.swarm.landing import lander
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.workers import agent_worker
+from tessera.worker import Worker
+from tessera.worker.attempt import Handler
+from tessera.worker.reports import Log, Report
+from tests.swarm.project import Project
+
+QUEUE = "fixes"
+QUEUES = (QUEUE, "fixes.landing")
+ATTEMPTS_MAX = 30
+# Saves the prompt, and runs the task's next script. A task that was sent back has the id `againN:TASK`.
+_AGENT = """\
+task=${0%/*}/${TESSERA_TASK_ID##*:} run=0
+while [ -e "$task/prompt.$run" ]; do run=$((run + 1)); done
+cat > "$task/prompt.$run"
+. "$task/script.$run"
+"""
+
+
+def cases(name: str, *values: object, always: int = 1) -> pytest.MarkDecorator:
+    """Parametrize a test with the first `always` values, or with all of them if TESSERA_LONG is set."""
+    return pytest.mark.parametrize(name, values if os.environ.get("TESSERA_LONG") == "1" else values[:always])
+
+
+class Swarm:
+    """One shell script as the agent, and one lander. Each method returns when there is nothing left to do.
+
+    Attributes:
+        checkout: The checkout in which the swarm runs.
+        workspace: The settings of the `[workspace]` section.
+    """
+
+    def __init__(self, project: Project) -> None:
+        self.checkout = project.path
+        self.workspace: dict[str, Any] = {}
+        self._project = project
+        self._store = project.store
+        self._scripts = project.path.with_name("scripts")
+        self._scripts.mkdir()
+        (self._scripts / "agent").write_text(_AGENT)
+        self._messages: list[str] = []
+        self._reporter = _Reporter()
+
+    def task(self, task_id: str, *scripts: str, title: str = "", depends_on: Sequence[str] = ()) -> None:
+        """Enqueue a task. Its first run executes the first script with `sh -e`, its second run the second."""
+        directory = self._scripts / task_id
+        directory.mkdir()
+        for run, script in enumerate(scripts):
+            (directory / f"script.{run}").write_text(f"{script}\n")
+        title = title or f"Do {task_id}"
+        self._store.enqueue(
+            queue=QUEUE, kind="code", brief={}, task_id=task_id, title=title, depends_on=list(depends_on)
+        )
+
+    def work(self, **agents: Any) -> str:
+        """Work on all ready tasks with these `[[agents]]` settings, and return the worker's messages."""
+        self._begin()
+        self._work(agents, {})
+        return "\n".join(self._messages)
+
+    def land(self, **landing: Any) -> str:
+        """Land all finished branches with these `[landing]` settings, and return the lander's messages."""
+        self._begin()
+        self._land(landing)
+        return "\n".join(self._messages)
+
+    def drain(self, **landing: Any) -> str:
+        """Work and land in turns until every task has ended or is blocked, and return all messages."""
+        self._begin()
+        while True:
+            self._work({}, landing)
+            self._land(landing)
+            if not self._has_claimable(QUEUE):
+                return "\n".join(self._messages)
+
+    def prompts(self, task_id: str) -> list[str]:
+        """Return the prompt of each run of a task, including runs after it was sent back."""
+        return [file.read_text() for file in sorted((self._scripts / task_id).glob("prompt.*"))]
+
+    def errors(self, task_id: str) -> list[str]:
+        """Return the errors of a task's failed attempts."""
+        return [str(result.error) for result in self._store.results(task_id) if not result.ok]
+
+    def problem(self) -> str:
+        """Return the question of the only blocked task, and assert that the task has no failure."""
+        (question,) = (found for queue in QUEUES for found in blockers.open_questions(self._store, queue))
+        task = self._store.task(question.task_id)
+        assert (task.state, task.failures) == ("ready", 0)
+        return question.question
+
+    def _begin(self) -> None:
+        """Forget earlier messages, and end the delay of blocked tasks."""
+        released = self._reporter.released
+        self._messages, self._reporter = [], _Reporter()
+        self._store.define_queue(QUEUES[1], backoff_base_seconds=0)
+        for queue in QUEUES:
+            ready = self._store.find_tasks(queue=queue, state="ready").tasks
+            if delayed := [task.task_id for task in ready if task.task_id in released]:
+                self._store.edit_tasks(delayed, delay_seconds=0)
+
+    def _work(self, agents: dict[str, Any], landing: dict[str, Any]) -> None:
+        if "program" not in agents:
+            agents = {"command": shlex.join(["sh", "-e", str(self._scripts / "agent")]), **agents}
+        store_env = {"TESSERA_STORE": self._project.env["TESSERA_STORE"]}
+        spec, say = self._spec(agents, landing), self._messages.append
+        with (
+            mock.patch.dict(os.environ, self._project.env, clear=True),
+            agent_worker(spec, self._store, store_env, say, self._reporter, breaker=None) as worker,
+        ):
+            self._run(worker, QUEUE)
+
+    def _land(self, landing: dict[str, Any]) -> None:
+        with mock.patch.dict(os.environ, self._project.env, clear=True):
+            spec = self._spec(None, landing)
+            self._run(
+                lander.create_worker(spec, self._store, self._messages.append, self._reporter, True),
+                QUEUES[1],
+            )
+
+    def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
+        fields = {"name": "worker", "repository": str(self.checkout), "queues": [QUEUE]}
+        return msgspec.convert(
+            {**fields, "agents": agents, "landing": landing, "workspace": self.workspace}, WorkerSpec
+        )
+
+    def _run(self, worker: Worker, queue: str) -> None:
+        for _ in range(ATTEMPTS_MAX):
+            if not self._has_claimable(queue):
+                return
+            worker.run_once()
+        raise AssertionError(f"{queue} is not done after {ATTEMPTS_MAX} attempts: {self._messages}")
+
+    def _has_claimable(self, queue: str) -> bool:
+        """Return True if a task is ready, unless an attempt during this call has released it."""
+        ready = self._store.find_tasks(queue=queue, state="ready").tasks
+        return any(task.task_id not in self._reporter.released for task in ready)
+
+
+class _Reporter(Log):
+    """Prints each attempt's outcome, which pytest shows if the test fails."""
+
+    def __init__(self) -> None:
+        self.released: set[str] = set()
+
+    def settled(self, report: Report) -> None:
+        if report.word == "released":
+            self.released.add(report.lease.task_id)
+        sys.stdout.write(f"{report.lease.task_id} {report.word} {report.why}\n")
+
+    def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
+        return handler

@@ -1,0 +1,204 @@
+"""Whatever an agent does to its worktree, its work is kept, and only complete and checked work lands."""
+
+from __future__ import annotations
+
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import Swarm, cases
+
+COMMIT = "git add --all; git commit -qm"
+
+
+@cases("damage", "rm .git", "rm .git; git init -q", "echo 'gitdir: {checkout}/.git' > .git")
+def test_a_damaged_git_link_cannot_reach_the_checkout(project: Project, swarm: Swarm, damage: str) -> None:
+    """The agent's file is committed to its branch, the user's files are not, and the check decides."""
+    swarm.task("a", f"{damage.format(checkout=project.path)}; echo one > a.txt")
+
+    swarm.work()
+    swarm.land(check="test ! -e a.txt")
+
+    assert project.files("tessera/a/1") == ["README", "a.txt"]
+    assert project.git("rev-parse", "main") == project.git("rev-parse", "user-topic")
+
+
+@cases("damage", "find . -mindepth 1 -delete", 'rm -rf "$PWD"')
+def test_a_deleted_worktree_is_not_a_result(project: Project, swarm: Swarm, damage: str) -> None:
+    """The attempt fails instead of landing the deletion of every file. Its commits are kept."""
+    swarm.task("a", f"echo one > first.txt; {COMMIT} First; {damage}", "echo one > a.txt")
+
+    swarm.drain()
+
+    (error,) = swarm.errors("a")
+    assert "worktree" in error
+    assert project.files() == ["README", "a.txt"]
+    assert project.git("log", "--all", "--format=%s", "--", "first.txt") == "First"
+
+
+def test_an_attempt_that_ends_inside_a_rebase_fails(project: Project, swarm: Swarm) -> None:
+    """Half of the commits must not land. All are kept, and the next attempt learns the reason."""
+    commits = f"for name in a b; do echo one > $name.txt; {COMMIT} $name; done"
+    swarm.task("a", f"{commits}; ! git rebase -x false HEAD~2", "git merge -q tessera/a/1")
+
+    swarm.drain()
+
+    (error,) = swarm.errors("a")
+    assert "rebase" in error
+    assert error in swarm.prompts("a")[1]
+    assert project.files() == ["README", "a.txt", "b.txt"]
+
+
+@cases("finish", "true", f"{COMMIT} Merged")
+def test_conflict_markers_never_land(project: Project, swarm: Swarm, finish: str) -> None:
+    """They are found in files with names that git would quote, whether or not the agent commits them."""
+    name = "größe/café.txt"
+    project.commit(name, "base")
+    swarm.task("a", f"echo a > {name}")
+    swarm.task("b", f"echo b > {name}", finish, f"echo a and b > {name}")
+
+    swarm.drain()
+
+    assert f"- {name}\n" in swarm.prompts("b")[1]
+    (error,) = swarm.errors("again1:b")
+    assert name in error
+    assert project.git("show", f"main:{name}") == "a and b"
+    assert project.git("log", "-m", "--format=%s", "-G<<<<<<<", "main") == ""
+
+
+def test_the_check_sees_nothing_of_earlier_checks(project: Project, swarm: Swarm) -> None:
+    """An ignored build product must not hide that its source is gone."""
+    project.commit(".gitignore", "out")
+    project.commit("source", "one")
+    check = "cp source out; test -s out"
+    swarm.task("a", "echo one > a.txt")
+    swarm.drain(check=check)
+    swarm.task("b", "rm source")
+
+    swarm.work()
+    swarm.land(check=check)
+
+    assert project.files() == [".gitignore", "README", "a.txt", "source"]
+    assert project.store.task("again1:b").state == "ready"
+
+
+@cases("text", "head -c 1500000 /dev/zero | tr '\\0' '\\1'", "seq 300000")
+def test_a_long_answer_and_a_long_diff_are_shortened(project: Project, swarm: Swarm, text: str) -> None:
+    """The output stays within the store's limit, also if JSON needs six bytes for each character."""
+    swarm.task("a", f"{text} | tee a.txt; echo; echo The end.")
+
+    swarm.drain(strategy="squash")
+
+    (output,) = project.outputs("a")
+    assert output["answer"].endswith("The end.")
+    assert project.files() == ["README", "a.txt"]
+    assert len(project.git("log", "-1", "--format=%B", "main")) < 20_000
+
+
+def test_git_commands_in_a_worktree_do_not_reach_the_user(project: Project, swarm: Swarm) -> None:
+    """The setup command, the agent and the check all change config, hooks, refs and worktrees."""
+    commands = (
+        "git config alias.mine log; git config core.hooksPath .husky; git worktree prune; git tag -f v1;"
+        " git branch -f user-topic HEAD; git update-ref -d refs/heads/user-moved; git stash clear"
+    )
+    project.commit("second.txt", "two")
+    swarm.workspace = {"setup": f"{commands}; echo changed > README; git stash -q"}
+    swarm.task("a", f"{commands}; echo one > a.txt")
+
+    swarm.drain(check=commands)
+
+    assert (project.files(), project.status()) == (["README", "a.txt", "second.txt"], [])
+    assert project.git("show", "main:README") == "A project."
+
+
+def test_an_agents_identity_does_not_outlast_its_task(project: Project, swarm: Swarm) -> None:
+    """All worktrees share the private clone's config. Later agents also see the user's current branches."""
+    project.git("config", "user.name", "Ann")
+    project.git("config", "user.email", "ann@example.org")
+    project.env = {
+        name: value for name, value in project.env.items() if not name.endswith(("_NAME", "_EMAIL"))
+    }
+    swarm.task("a", "git config user.email bot@example.org; echo one > a.txt")
+    swarm.drain()
+    swarm.task("b", f"git show main:a.txt > b.txt; {COMMIT} Own")
+
+    swarm.work()
+
+    assert set(project.git("log", "--format=%ae %ce", "tessera/b/1").split()) == {"ann@example.org"}
+
+
+@cases("switch", "--create mine", "--detach", "user-topic")
+def test_work_on_another_branch_lands(project: Project, swarm: Swarm, switch: str) -> None:
+    """The result is whatever the worktree has at the end. The user's `main` moves only by landing."""
+    swarm.task("a", f"git switch -q {switch}; echo one > a.txt; {COMMIT} First; echo two > b.txt")
+
+    swarm.work()
+    assert project.files() == ["README"]
+    assert project.files(project.outputs("a")[0]["branch"]) == ["README", "a.txt", "b.txt"]
+    swarm.land()
+
+    assert (project.files(), project.branches()) == (["README", "a.txt", "b.txt"], ["main"])
+
+
+@cases("leave", "git switch -q --detach HEAD~", "git switch -q user-topic")
+def test_commits_that_the_agent_left_behind_are_not_dropped(
+    project: Project, swarm: Swarm, leave: str
+) -> None:
+    """An agent that commits and then checks out an older commit has not finished."""
+    swarm.task("a", f"echo one > a.txt; {COMMIT} First; {leave}", "true")
+
+    swarm.work()
+
+    (error,) = swarm.errors("a")
+    assert "tessera/a/1" in error
+    assert project.files("tessera/a/1") == ["README", "a.txt"]
+
+
+def test_the_users_other_branches_do_not_land_by_accident(project: Project, swarm: Swarm) -> None:
+    """An agent that ends on one of them would take its commits along."""
+    project.git("switch", "--quiet", "--create", "draft")
+    project.commit("draft.txt", "not ready")
+    project.git("switch", "--quiet", "main")
+    swarm.task("a", "git switch -q draft; echo one > a.txt", "true")
+
+    swarm.work()
+
+    (error,) = swarm.errors("a")
+    assert "switched to draft" in error
+
+
+@cases("rewrite", "git reset -q --hard HEAD~", "git commit -q --amend -m Other")
+def test_an_agent_may_not_rewrite_its_base(project: Project, swarm: Swarm, rewrite: str) -> None:
+    """A merge would report success without undoing the user's commit, or would add a copy of it."""
+    project.commit("second.txt", "two")
+    swarm.task("a", rewrite, "true")
+
+    swarm.work()
+
+    (error,) = swarm.errors("a")
+    assert "git revert" in error
+
+
+def test_changes_that_git_would_overlook_are_committed(project: Project, swarm: Swarm) -> None:
+    """The agent hides edits with index flags and a sparse checkout, and writes beside a generated file."""
+    project.commit("second.txt", "two")
+    swarm.workspace = {"setup": "mkdir config; touch config/local"}
+    swarm.task(
+        "a",
+        "git sparse-checkout set config; git update-index --assume-unchanged README;"
+        " git update-index --skip-worktree second.txt; mkdir docs;"
+        " echo changed | tee README second.txt docs/new config/new",
+    )
+
+    swarm.work()
+
+    assert project.outputs("a")[0]["files"] == ["README", "config/new", "docs/new", "second.txt"]
+
+
+def test_a_nested_repository_fails_the_attempt_and_is_kept(project: Project, swarm: Swarm) -> None:
+    """A branch would record only a commit id. The log of a background process never lands either."""
+    swarm.task("a", f"git init -q app; cd app; echo one > a.txt; {COMMIT} First", "touch b.txt nohup.out")
+
+    swarm.drain()
+
+    (error,) = swarm.errors("a")
+    assert "app is a git repository of its own" in error
+    assert (project.worktree_path("a+1") / "app" / "a.txt").exists()
+    assert project.files() == ["README", "b.txt"]

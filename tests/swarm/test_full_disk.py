@@ -1,0 +1,42 @@
+"""A full disk is named as the problem, and no task fails because of it."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+from tessera.swarm.runners.programs import TESSERA
+from tests.swarm.project import Project
+
+# Runs in its own mount namespace. The state directory has room for the private clone, but for no worktree.
+SCRIPT = """
+mount -t tmpfs -o size=2m tmpfs "$XDG_STATE_HOME"
+"$@" && exit 9
+echo RESIZED
+mount -o remount,size=32m "$XDG_STATE_HOME"
+"$@"
+"""
+
+
+def test_tasks_wait_until_the_disk_has_room(project: Project) -> None:
+    """The first `up` explains the problem and fails. The second one lands the work."""
+    project.commit("large.txt", "line\n" * 600_000)
+    project.write_config({"command": "echo one > a.txt"})
+    project.task("a")
+    Path(project.env["XDG_STATE_HOME"]).mkdir()
+
+    result = subprocess.run(
+        ["unshare", "--map-root-user", "--mount", "sh", "-ec", SCRIPT, "sh", *TESSERA, "up", "--drain"],
+        cwd=project.path,
+        env=project.env,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+
+    assert result.returncode == 0, result.stdout
+    assert "the disk is full" in result.stdout.partition("RESIZED")[0]
+    assert project.store.task("a").failures == 0
+    assert project.files() == ["README", "a.txt", "large.txt"]
