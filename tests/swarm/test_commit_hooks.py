@@ -6,7 +6,6 @@ import signal
 import subprocess
 from pathlib import Path
 
-from tests.swarm.in_process import invoke
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm, cases
 
@@ -157,20 +156,20 @@ def test_a_required_hook_that_cannot_start_blocks_the_task(project: Project, swa
     assert project.files() == ["README", "a.txt"]
 
 
-def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project) -> None:
+def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project, swarm: Swarm) -> None:
     """While a hook runs, HEAD points at the task's base. The restarted worker finishes without the agent."""
     kill = '#!/bin/sh\nchmod -x "$0"; kill -9 $(cat "$SCRIPTED_SESSIONS/worker")'
     project.write(".git/hooks/pre-commit", kill, executable=True)
     project.task("a")
-    work = ("work", "fixes", "--worker", "w", "--once", "--worktree", "--")
-    with project.start(*work, "touch", "a.txt") as worker:
+    agent = ("sh", "-c", "echo $TESSERA_FENCING_TOKEN > token")
+    with project.start("work", "fixes", "--once", "--worktree", "--", *agent) as worker:
         Path(project.env["SCRIPTED_SESSIONS"], "worker").write_text(str(worker.pid))
         assert worker.wait(120) == -signal.SIGKILL
+    project.store.release("a", int((project.worktree_path("a+1") / "token").read_text()))
 
-    invoke(project, *work, "false")
+    swarm.work(command="false")
 
-    assert project.store.task("a").failures == 0, project.outputs("a")
-    assert project.outputs("a")[-1]["files"] == ["a.txt"]
+    assert (swarm.errors("a"), project.outputs("a")[0]["files"]) == ([], ["token"])
 
 
 def test_hooks_can_be_turned_off(project: Project, swarm: Swarm) -> None:
