@@ -147,6 +147,7 @@ bench: bench-peers tmux agent-programs  ## measure what docs/performance.md clai
 	$(BIN)/python -m benchmarks.recall
 	$(BIN)/python -m benchmarks.wake
 	$(BIN)/python -m benchmarks.idle_swarm
+	$(BIN)/python -m benchmarks.merge_queue
 	$(BIN)/python -m benchmarks.messages .
 	$(BIN)/python -m benchmarks.enqueue_files
 

@@ -177,6 +177,7 @@ def test_every_task_reaches_the_remote_exactly_once(
         for machine in machines:
             machine.stop()
             assert project.git("-C", str(machine.path), "status", "--porcelain") == ""
+            assert list((machine.path / ".git" / "refs").rglob("*.lock")) == []
             assert remote.git("merge-base", "--is-ancestor", machine.head(), "main") == ""
 
     added = remote.git("log", "--first-parent", "-m", "--name-only", "--format=", f"{start}..main").split()

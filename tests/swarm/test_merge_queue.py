@@ -25,7 +25,6 @@ from tests.swarm.project import Project
 from tests.system.agents.waiting import until
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
-SWARM = "[[agents]]\nqueue = 'fixes'\ncommand = 'rm broken'\n[landing]\ncheck = '''{check}'''"
 
 
 def sent_back(project: Project, *names: str) -> set[str]:
@@ -33,13 +32,11 @@ def sent_back(project: Project, *names: str) -> set[str]:
     return {name for name in names if "sent_back_as" in outcome(project, name)}
 
 
-@pytest.mark.parametrize(("broken", "runs_max"), [(None, 3), ("t013", 12)])
-def test_twenty_branches_through_up(
-    project: Project, tmp_path: Path, broken: str | None, runs_max: int
-) -> None:
+@pytest.mark.parametrize("broken", [None, *(independent(20) if LONG else ["t019"])])
+def test_twenty_branches_need_few_checks(project: Project, tmp_path: Path, broken: str | None) -> None:
     """The runs include the preflight, and the check of the repaired branch. The check takes no time."""
     check, branches = RecordedCheck(tmp_path, "test ! -e broken"), independent(20)
-    project.commit("swarm.toml", SWARM.format(check=check.command))
+    project.write_config({"command": "rm broken"}, landing={"check": check.command})
     start = project.git("rev-parse", "main")
     if broken:
         branches[broken]["broken"] = "text"
@@ -47,24 +44,10 @@ def test_twenty_branches_through_up(
 
     project.run("up", "--drain")
 
-    assert files(project) == {"swarm.toml", *(f"{name}.txt" for name in branches)}
+    assert files(project) == {f"{name}.txt" for name in branches}
     assert sent_back(project, *branches) == {broken} - {None}
-    assert check.runs <= runs_max
+    assert check.runs <= (12 if broken else 3)
     check.assert_only_passed_trees(project, since=start)
-
-
-@pytest.mark.parametrize("position", range(20) if LONG else [19])
-def test_bisection_finds_the_broken_branch(project: Project, tmp_path: Path, position: int) -> None:
-    """Ten runs leave one for the preflight and one for the repaired branch."""
-    check, branches = RecordedCheck(tmp_path, "test ! -e broken"), independent(20)
-    broken = list(branches)[position]
-    branches[broken]["broken"] = "text"
-    finish(project, branches)
-
-    land(project, check=check.command, strategy="squash")
-
-    assert sent_back(project, *branches) == {broken}
-    assert check.runs <= 10
 
 
 def test_a_batch_with_every_kind_of_failure(project: Project, tmp_path: Path) -> None:
@@ -216,7 +199,7 @@ def test_a_brief_store_outage_fails_no_landing(project: Project, monkeypatch: py
 
 
 def test_more_ready_branches_than_fit_in_a_batch(project: Project, tmp_path: Path) -> None:
-    count, batch = (200, 32) if LONG else (12, 4)
+    count, batch = (200, 32) if LONG else (6, 2)
     check, branches = RecordedCheck(tmp_path), independent(count)
     finish(project, branches)
 

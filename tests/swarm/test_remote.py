@@ -22,14 +22,6 @@ from tests.swarm.landings import (
 from tests.swarm.project import Project
 
 BRANCH = {"a": {"a.txt": "agent"}}
-SWARM = """
-[[agents]]
-queue = "fixes"
-command = "ls > $TESSERA_TASK_ID.txt"
-
-[landing]
-push = "{push}"
-"""
 
 
 @pytest.fixture
@@ -40,17 +32,16 @@ def remote(project: Project, tmp_path: Path) -> SharedRemote:
 
 def test_tasks_start_from_a_colleagues_push(project: Project, remote: SharedRemote) -> None:
     """Afterwards the checkout equals the remote, which has no refs left over."""
-    project.commit("swarm.toml", SWARM.format(push="origin"))
-    project.git("push", "--quiet")
+    project.write_config({"command": "ls > $TESSERA_TASK_ID.txt"}, landing={"push": "origin"})
     remote.push("theirs.txt")
     project.task("a")
     project.task("b")
 
     project.run("up", "--drain")
 
-    assert remote.files() == {"swarm.toml", "theirs.txt", "a.txt", "b.txt"}
+    assert remote.files() == {"theirs.txt", "a.txt", "b.txt"}
     assert "theirs.txt" in remote.git("show", "main:a.txt")
-    assert project.status() == []
+    assert project.status() == ["?? swarm.toml"]
     assert project.git("rev-parse", "main", "origin/main").split() == [remote.head()] * 2
     assert remote.git("for-each-ref", "--format=%(refname)") == "refs/heads/main"
 
@@ -247,15 +238,29 @@ def test_a_protected_branch(project: Project, remote: SharedRemote, tmp_path: Pa
     assert remote.git("show", f"{branch}:a.txt") == "agent"
 
 
+def test_a_branch_that_the_remote_rejects_does_not_take_its_batch_along(
+    project: Project, remote: SharedRemote
+) -> None:
+    remote.hook("update", "! git cat-file -e $3:secret.txt")
+    project.store.define_queue(LANDINGS, backoff_base_seconds=0)
+    finish(project, {"leak": {"secret.txt": "agent"}, **BRANCH})
+
+    land(project, push="origin", check="true")
+
+    assert remote.files() == {"a.txt"}
+    assert project.store.task("land:leak").state == "dead"
+    assert outcome(project, "a")["landed"] == remote.head()
+
+
 def test_a_remote_that_accepts_only_branches(project: Project, remote: SharedRemote) -> None:
     """One machine does not need the refs by which work travels between machines."""
-    project.commit("swarm.toml", SWARM.format(push="origin"))
+    project.write_config({"command": "touch a.txt"}, landing={"push": "origin"})
     remote.hook("update", "case $1 in refs/heads/*) ;; *) echo 'Only branches.'; exit 1;; esac")
     project.task("a")
 
     project.run("up", "--drain")
 
-    assert remote.files() == {"swarm.toml", "a.txt"}
+    assert remote.files() == {"a.txt"}
 
 
 def test_an_empty_remote_gets_the_branch(project: Project, remote: SharedRemote) -> None:

@@ -21,7 +21,7 @@ GIT_VERSION_MIN: Final = (2, 31)
 _DEFAULT_IDENTITY: Final = "Tessera <tessera@localhost>"
 # Lock files that Tessera's own commands take in the user's repository.
 _OWN_LOCKS: Final = (
-    *(f"{prefix}**/*.lock" for prefix in (*TASK_BRANCHES, "refs/tessera/")),
+    *(f"{prefix}**/*.lock" for prefix in (*TASK_BRANCHES, "refs/tessera/", "refs/remotes/")),
     "packed-refs.lock",
     "packed-refs.new",
 )

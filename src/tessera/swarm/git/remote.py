@@ -97,12 +97,12 @@ class Remote:
     def last_dropped_commit(self, branch: str, local: str, remote: str) -> str | None:
         """Return the newest commit of the local branch that the remote's branch once had and has lost."""
         tracking = [f"refs/remotes/{self.name}/{branch}"] if self._is_configured else []
-        for ref in (*tracking, self._fetched_ref(branch)):
-            if self._git.resolve(ref) is not None:
-                shared = self._git.text("merge-base", "--fork-point", ref, local, exit_codes=(0, 1))
-                if shared and not self._git.is_ancestor(shared, remote):
-                    return shared
-        return None
+        newest = None
+        for ref in filter(self._git.resolve, (*tracking, self._fetched_ref(branch))):
+            shared = self._git.text("merge-base", "--fork-point", ref, local, exit_codes=(0, 1))
+            if shared and not self._git.is_ancestor(shared, newest or remote):
+                newest = shared
+        return newest
 
     def explain_dropped_commit(self, branch: str, commit: str) -> str:
         """Tell the user how to remove the result of `last_dropped_commit` from the local branch."""

@@ -36,7 +36,6 @@ WAKE_SECONDS: Final = 0.05
 STORE_RETRY_SECONDS: Final = 1.0
 MERGES_KEPT_MAX: Final = 1_000
 RECHECK_SECONDS: Final = 10.0  # the shortest time between two checks of a target that fails by itself
-ALONE_AFTER_FAILURES: Final = 2  # such a branch may be what makes the remote reject its batch
 
 
 @dataclass
@@ -83,9 +82,10 @@ class MergeQueue:
         self._stepping = threading.Lock()
         self._results: dict[Candidate, Outcome | Exception | None] = {}  # None while waiting
         self._suspects: list[Candidate] = []  # these have failed the check together
+        self._alone: set[str] = set()  # branches' commits, one of which got its whole batch rejected
         self._broken: _BrokenTarget | None = None
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
-        self._passed: str | None = None  # the last commit that passed the check and has not landed
+        self._passed: set[str] = set()  # commits that have passed the check since the target last moved
 
     def land(self, candidate: Candidate) -> Outcome:
         """Add a branch to the queue, and wait until it has landed or cannot land."""
@@ -136,7 +136,12 @@ class MergeQueue:
                 self._check_and_land(batch)
         except Stopped:
             pass  # a branch was withdrawn, so the next step builds the batch without it
-        except (Blocked, Failed, GitError, GitKilled) as error:
+        except Failed as error:  # a rejected push or a killed check; only a single branch can be blamed
+            self._suspects, commits = [], {candidate.work.commit for candidate in group}
+            if len(group) == 1 or commits <= self._alone:
+                self._decide(group, error)
+            self._alone |= commits
+        except (Blocked, GitError, GitKilled) as error:
             self._suspects = []
             self._decide(group, error)
         except (Unavailable, RateLimited):  # the store; retry for as long as the leases last
@@ -161,7 +166,7 @@ class MergeQueue:
             return waiting[:1]
         if self._suspects:
             return self._suspects[: max(1, len(self._suspects) // 2)]
-        alone = [c for c in waiting if c.context.lease.failures >= ALONE_AFTER_FAILURES]
+        alone = [c for c in waiting if c.work.commit in self._alone]
         return alone[:1] or waiting
 
     def _merge(self, group: Sequence[Candidate], base: Base) -> _Batch:
@@ -204,10 +209,10 @@ class MergeQueue:
     def _check_and_land(self, batch: _Batch) -> None:
         group = list(batch.tips)
         failure = self._broken.tried.get(group[0].work.commit) if self._broken else None
-        if failure is None and batch.tip not in (batch.base.tip, self._passed):
+        if failure is None and batch.tip not in (batch.base.tip, *self._passed):
             failure = self._check(batch.tip, group)
         if failure is None:
-            self._passed = batch.tip
+            self._passed.add(batch.tip)
             self._advance(batch)
         elif len(group) > 1:
             self._say(f"the check fails on {len(group)} branches together: bisecting")
@@ -221,7 +226,7 @@ class MergeQueue:
         if lost := [candidate for candidate in group if not tasks.is_held(candidate.context)]:
             self._decide(lost, Postponed())
         elif batch.tip == batch.base.tip or self._destination.advance(batch.base, batch.tip):
-            self._passed = None
+            self._passed.clear()
             self._conclude(batch.tips, batch.base.commit)
         else:
             self._say(f"{self._repository.target} has changed: merging and checking again")
@@ -281,6 +286,7 @@ class MergeQueue:
         If these commits directly follow one another, `before` is the commit that precedes the first.
         """
         self._destination.forget([candidate.work for candidate in landed])
+        self._alone.difference_update(candidate.work.commit for candidate in landed)
         target, pushed_to = self._repository.target, self._destination.pushed_to
         for candidate, commit in landed.items():
             work, git = candidate.work, self._repository.clone.git
