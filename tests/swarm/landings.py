@@ -58,7 +58,7 @@ def independent(count: int) -> dict[str, dict[str, str]]:
 def lander(project: Project, **settings: Any) -> Iterator[list[str]]:
     """Run a lander with these `[landing]` settings in a thread. Yield the list of its messages."""
     messages: list[str] = []
-    landing = Landing(**{"into": "main"} | settings)
+    landing = Landing(**{"into": "main", "batch": 8} | settings)
     spec = WorkerSpec("lander", str(project.path), (QUEUE,), landing=landing, poll_seconds=0.05)
     with ThreadPoolExecutor(1) as pool:
         worker = create_worker(spec, project.store, messages.append)

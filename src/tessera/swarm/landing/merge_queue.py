@@ -32,7 +32,7 @@ from tessera.swarm.landing.stages import hold_foreign_commits
 from tessera.swarm.landing.turns import Turns
 from tessera.worker import Failed, Stopped
 
-WAKE_SECONDS: Final = 0.05
+WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
 STORE_RETRY_SECONDS: Final = 1.0
 MERGES_KEPT_MAX: Final = 1_000
 RECHECK_SECONDS: Final = 10.0  # the shortest time between two checks of a target that fails by itself
