@@ -1,6 +1,7 @@
 """A scripted model server on loopback. `wire.py` implements the APIs that agent programs use to call it.
 
-The server is also the programs' HTTP proxy. It rejects and records requests for any other address.
+The server is also the programs' HTTP proxy. It rejects and records requests for any other address. While it
+runs, the thread that started it is in a network namespace with only loopback, which the programs inherit.
 """
 
 from __future__ import annotations
@@ -11,11 +12,13 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 from tests.system.agents import wire
+from tests.system.agents.network import loopback_only
 from tests.system.agents.scripts import Call, Refuse, Say, Script, Step, say
 
 # Claude Code offers MCP tools only after the model has searched for them. While servers are still connecting,
@@ -60,6 +63,8 @@ class Model:
         self.outside: list[str] = []
         self._turns: dict[str, Turn] = {}
         self._lock = threading.Lock()
+        self._network = ExitStack()
+        self._network.enter_context(loopback_only())
         self._server = _Server(("127.0.0.1", 0), _handler(self))
         self.url = f"http://127.0.0.1:{self._server.server_port}"
         self._thread = threading.Thread(target=self._server.serve_forever, kwargs={"poll_interval": 0.05})
@@ -70,6 +75,7 @@ class Model:
         self._server.shutdown()
         self._thread.join()
         self._server.server_close()
+        self._network.close()
 
     @property
     def turns(self) -> list[wire.Request]:

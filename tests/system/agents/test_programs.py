@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 
 import pytest
@@ -42,3 +43,11 @@ def test_adapters_have_a_node_that_is_new_enough(home: Home) -> None:
     code = "from tessera.swarm.runners.programs import program; print(program('claude', print).command[0])"
     version = home.run(home.run("python", "-c", code).strip(), "--version")
     assert int(version[1:].partition(".")[0]) >= 22
+
+
+def test_programs_have_only_loopback(home: Home) -> None:
+    """As root, as in CI, the programs run in a network namespace of their own."""
+    code = "import socket; print(*(name for _, name in socket.if_nameindex()))"
+    own_namespace = os.readlink("/proc/thread-self/ns/net") != os.readlink(f"/proc/{os.getppid()}/ns/net")
+    assert own_namespace == (os.geteuid() == 0)
+    assert not own_namespace or home.run("python", "-c", code).split() == ["lo"]
