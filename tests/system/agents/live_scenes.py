@@ -102,6 +102,7 @@ class LiveScenes:
                 process.cmdline() for process in home.processes() if "TESSERA_WORKTREE" in process.environ()
             ] == []
             assert home.worktrees() == []
+            assert home.run("git", "branch", "--list", "tessera/saved.*") == ""
             assert "tessera.cli" not in settings.read_text()
         finally:
             home.close()
@@ -191,8 +192,8 @@ class LiveScenes:
         swarm.store.cancel("three", "Not wanted.")
         swarm.until(lambda: not any(process.is_running() for process in running), "the program to end")
         end.set()
-        files = ("git", "ls-tree", "--name-only", "tessera/three/1")
-        swarm.until(lambda: "half.txt" in swarm.home.run(*files), "its work to be saved")
+        swarm.until(lambda: swarm.home.run("git", "branch", "--list", "tessera/three/1"), "the branch")
+        assert "half.txt" in swarm.home.run("git", "ls-tree", "--name-only", "tessera/three/1")
 
     def test_an_account_usage_limit(self, swarm: Swarm) -> None:
         """In the replacement session, a provider's usage limit pauses the account without failing the

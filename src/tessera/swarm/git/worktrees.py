@@ -28,6 +28,7 @@ CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; hold
 TASK_FILE: Final = "tessera-task"  # in a worktree's git directory
 _BRANCH_FILE: Final = "tessera-branch"  # names the attempt's branch, even if the agent has left it
 _COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
+_DETACHED_AT: Final = "tessera-detached-at"
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
 
@@ -147,7 +148,7 @@ class Worktrees:
         self._publish_abandoned_branch(worktree, branch)
         if branch is not None and self._branches.is_task_branch(branch):
             self._branches.publish(branch, head)
-        elif not self._branches.contain(head):
+        elif not (self._was_detached_at(worktree, head) or self._branches.contain(head)):
             branch = self._branches.publish(f"{self._branches.prefix()}saved.{head[:8]}", head)
             self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
@@ -162,8 +163,16 @@ class Worktrees:
     def detach(self, worktree: Worktree, message: str) -> None:
         """Save a worktree's files, and leave its branch. The worktree stays."""
         self.save(worktree, message)
-        worktree.git.run("update-ref", "--no-deref", "HEAD", worktree.head())
+        head = worktree.head()
+        (worktree.git_dir / _DETACHED_AT).write_text(head)
+        worktree.git.run("update-ref", "--no-deref", "HEAD", head)
         (worktree.git_dir / _BRANCH_FILE).unlink(missing_ok=True)
+
+    @staticmethod
+    def _was_detached_at(worktree: Worktree, commit: str) -> bool:
+        """Return True if `detach` has saved this commit. Its branch may have been squashed and deleted."""
+        file = worktree.git_dir / _DETACHED_AT
+        return file.exists() and file.read_text() == commit
 
     def remove(self, worktree: Worktree, message: str, before_removal: Callable[[], object]) -> None:
         """Save a worktree's files, call `before_removal`, and delete the worktree.
