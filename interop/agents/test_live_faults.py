@@ -31,7 +31,7 @@ def swarm(request: pytest.FixtureRequest) -> Iterator[Swarm]:
         assert [
             process.cmdline() for process in home.processes() if "TESSERA_WORKTREE" in process.environ()
         ] == []
-        assert list(home.project.glob(".tessera/worktrees/*")) == []
+        assert home.worktrees() == []
     finally:
         home.close()
         model.close()
@@ -56,9 +56,9 @@ def test_kills(swarm: Swarm) -> None:
             yield Say("DONE")
 
     up = home.start("tessera", "up")
-    for name, victim in (("terminal", "tmux -u -D"), ("worker", "main work"), ("up", "tessera up")):
+    for name, victim in (("terminal", "tmux -u -D"), ("worker", "worker_process work"), ("up", "tessera up")):
         swarm.task(name, partial(script, name))
-        swarm.until((swarm.folder / f"{name}.before").exists, "the session to be at work")
+        swarm.until((swarm.worktree / f"{name}.before").exists, "the session to be at work")
         top = psutil.Process(up.pid)
         next(
             process for process in (top, *top.children(True)) if victim in " ".join(process.cmdline()[:5])
@@ -70,7 +70,7 @@ def test_kills(swarm: Swarm) -> None:
 
         branch = f"tessera/terminal/{cut_off[name]}" if name == "terminal" else "HEAD"
         assert home.run("git", "show", f"{branch}:{name}.before").strip() == "fine"
-        assert home.run("git", "log", "--first-parent", "--format=%s").count(f"tessera/{name}/") == 1
+        assert home.run("git", "log", "--first-parent", "--format=%s").splitlines().count(f"Do {name}") == 1
     end.set()
 
 

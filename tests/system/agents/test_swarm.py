@@ -32,7 +32,7 @@ TASKS = """\
 - [ ] Publish seven.txt
 - [ ] Paint colour.txt red
 - [ ] Paint colour.txt blue
-- [ ] Forget a test, then mend broken.txt
+- [ ] Forget a test, then fix broken.txt
 """
 CHECK = "! grep -qs BROKEN broken.txt"
 _CRASHED = threading.Event()
