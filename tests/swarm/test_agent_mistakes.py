@@ -36,7 +36,7 @@ def test_a_deleted_worktree_is_not_a_result(project: Project, swarm: Swarm, dama
 def test_an_attempt_that_ends_inside_a_rebase_fails(project: Project, swarm: Swarm) -> None:
     """Half of the commits must not land. All are kept, and the next attempt learns the reason."""
     commits = f"for name in a b; do echo one > $name.txt; {COMMIT} $name; done"
-    swarm.task("a", f"{commits}; ! git rebase -x false HEAD~2", "git merge -q tessera/a/1")
+    swarm.task("a", f"{commits}; ! git rebase -x false HEAD~2", "git switch -q tessera/a/1")
 
     swarm.drain()
 
@@ -46,10 +46,11 @@ def test_an_attempt_that_ends_inside_a_rebase_fails(project: Project, swarm: Swa
     assert project.files() == ["README", "a.txt", "b.txt"]
 
 
-@cases("finish", "true", f"{COMMIT} Merged")
+@cases("finish", "mv größe/café.txt größe/café.txt.new", "true", f"{COMMIT} Merged")
 def test_conflict_markers_never_land(project: Project, swarm: Swarm, finish: str) -> None:
-    """They are found in files with names that git would quote, whether or not the agent commits them."""
+    """They are found in files whose names git quotes, also after the agent renames or commits them."""
     name = "größe/café.txt"
+    project.commit(".gitattributes", "* conflict-marker-size=12")
     project.commit(name, "base")
     swarm.task("a", f"echo a > {name}")
     swarm.task("b", f"echo b > {name}", finish, f"echo a and b > {name}")
@@ -132,6 +133,7 @@ def test_work_on_another_branch_lands(project: Project, swarm: Swarm, switch: st
     swarm.work()
     assert project.files() == ["README"]
     assert project.files(project.outputs("a")[0]["branch"]) == ["README", "a.txt", "b.txt"]
+    assert "mine" not in project.git("--git-dir", str(project.state / "git"), "branch")
     swarm.land()
 
     assert (project.files(), project.branches()) == (["README", "a.txt", "b.txt"], ["main"])

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import os
+import random
 import shutil
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
 from tests.swarm.project import AGENT, IDENTITY, Project
 from tests.swarm.shell_swarm import Swarm, cases
 
@@ -216,6 +220,22 @@ def test_a_bare_repository_is_used_through_a_worktree(project: Project, swarm: S
     swarm.drain()
 
     assert (top / "main" / "a.txt").read_text() == "one\n"
+
+
+def test_an_interrupted_copy_leaves_no_partial_commit(project: Project) -> None:
+    """The private clone takes a commit's presence as proof that its files are there too."""
+    repository = Repository(project.path)
+    project.commit("large.txt", random.Random(0).randbytes(100_000).hex())
+    limited = project.write(
+        ".git/bin/git", f'#!/bin/sh\nulimit -f 20\nexec {shutil.which("git")} "$@"', executable=True
+    )
+    git = repository.clone.git
+    repository.clone.git = replace(git, env={**git.env, "PATH": f"{limited.parent}:{os.environ['PATH']}"})
+    with pytest.raises(GitError):
+        repository.local_target()
+    repository.clone.git = git
+
+    assert git.succeeds("cat-file", "-e", f"{repository.local_target()}:large.txt")
 
 
 def test_an_old_git_is_refused(project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -138,7 +138,7 @@ class Checkout:
 
 def _identity(git: Git) -> dict[str, str]:
     """Return the user's identity as variables, so that an agent's `git config user.name` has no effect."""
-    env = {}
+    env: dict[str, str] = {}
     for role in ("GIT_AUTHOR", "GIT_COMMITTER"):
         ident = os.fsdecode(git.run("var", f"{role}_IDENT", exit_codes=(0, 128))) or _DEFAULT_IDENTITY
         name, _, rest = ident.partition(" <")

@@ -55,10 +55,7 @@ class Clone:
         skipped = [f"^{prefix}*" for prefix in TASK_BRANCHES] + [f"^{HEADS}tessera"]
         with locked(self.state / "clone.lock"):
             self._copy_settings()
-            if b"[user]" in (self.git_dir / "config").read_bytes() and self._checkout.git.succeeds(
-                "config", "--get", "user.email"
-            ):  # an earlier agent has set its own identity, which would apply to all later ones
-                self.git.succeeds("config", "--local", "--remove-section", "user")
+            self._remove_agents_identity()
             with suppress(GitError):  # for example, an agent has checked out one of the branches
                 self.git.fetch(
                     self._checkout.git_dir,
@@ -102,6 +99,12 @@ class Clone:
         config.write_bytes(f"[include]\n\tpath = {_INHERITED_CONFIG}\n".encode() + config.read_bytes())
         partial.rename(self.git_dir)
 
+    def _remove_agents_identity(self) -> None:
+        """Undo an agent's `git config user.email`, which would replace the user's for all later agents."""
+        is_set = b"[user]" in (self.git_dir / "config").read_bytes()
+        if is_set and self._checkout.git.succeeds("config", "--get", "user.email"):
+            self.git.succeeds("config", "--local", "--remove-section", "user")
+
     def _copy_settings(self) -> None:
         """Copy the user's git config, ignore rules, attributes and hooks into the clone."""
         source = self._checkout.common_dir
@@ -135,6 +138,8 @@ class Clone:
             if _REMOTE_URL.fullmatch(key) and (self._checkout.root / value).is_dir():
                 value = str(self._checkout.root / value)  # a relative path starts at the checkout
             yield key, value if has_value else "true"
+        # A pack appears atomically. An interrupted fetch of loose objects leaves a commit without its files.
+        yield "fetch.unpackLimit", "1"
 
 
 def _config(git: Git) -> list[tuple[str, str, str]]:

@@ -18,7 +18,7 @@ from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.clone import Clone, quoted
 from tessera.swarm.git.command import Git, GitError
 
-SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase that nobody enters
+SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase
 # A generated directory with more files, such as `node_modules`, is ignored as a whole. In a smaller one,
 # files that an agent adds are committed.
 GENERATED_FILES_MAX: Final = 20
@@ -32,6 +32,9 @@ _OPERATIONS: Final = {
 _GENERATED: Final = "tessera-generated"
 _EARLIER_WORK: Final = "tessera-earlier-work"  # exists only until generated files are recorded
 _REAL_HEAD: Final = "tessera-real-head"
+# The attribute `conflict-marker-size` makes markers longer.
+_CONFLICT_START: Final = re.compile(rb"^<{7,} ", re.MULTILINE)
+_CONFLICT_MIDDLE: Final = re.compile(rb"^={7,}\r?$", re.MULTILINE)
 _PATTERN_SYNTAX: Final = re.compile(r"([\\*?\[ ])")
 
 
@@ -322,5 +325,4 @@ def _blob_id(file: Path, *, like: str) -> str:
 
 
 def _conflict_markers(content: bytes) -> int:
-    lines = content.splitlines()
-    return sum(line.startswith(b"<<<<<<< ") for line in lines) if b"=======" in lines else 0
+    return len(_CONFLICT_START.findall(content)) if _CONFLICT_MIDDLE.search(content) else 0

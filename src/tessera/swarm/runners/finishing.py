@@ -39,6 +39,9 @@ def commit_work(
     place = saved.worktree
     _require_finished(repository, worktree, place)
     worktree.stage()
+    if marked := worktree.files_with_conflict_markers(place.base):
+        names = os.fsencode(", ".join(marked)).decode(errors="replace")
+        raise Failed(f"conflict markers are left in {names}")
     lease, files = context.lease, [] if worktree.is_merging() else worktree.staged_files()
     if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
@@ -71,9 +74,6 @@ def _require_finished(repository: Repository, worktree: Worktree, place: TaskBra
             f"the agent amended, rebased or reset away {place.base[:12]}, from which the task started:"
             " add new commits instead, and undo old ones with `git revert`"
         )
-    if files := worktree.files_with_conflict_markers(place.base):
-        names = os.fsencode(", ".join(files)).decode(errors="replace")
-        raise Failed(f"conflict markers are left in {names}")
     if why := submodules.why_files_cannot_land(worktree):
         raise Failed(why)
 
@@ -87,12 +87,15 @@ def _return_to_branch(
     if not git.is_ancestor(own, "HEAD"):
         raise Failed(f"the agent left its branch {place.branch}, and HEAD lacks commits of that branch")
     users = repository.checkout.git.resolve(HEADS + other) if other else None
-    if users is not None and not git.is_ancestor(users, own):
+    is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]
+    if users is not None and not is_earlier_attempt and not git.is_ancestor(users, own):
         raise Failed(
             f"the agent switched to {other}, whose commits would land too: stay on the task's branch"
         )
     git.run("update-ref", ref, worktree.head())
     git.run("symbolic-ref", "HEAD", ref)
+    if other and users is None and not repository.branches.is_task_branch(other):
+        git.run("update-ref", "-d", HEADS + other)  # the next agent may choose the same name
 
 
 def _squash_interim_commits(worktree: Worktree, finished: Sequence[str]) -> bool:
