@@ -110,11 +110,12 @@ def test_ctrl_c_interrupts_the_preflight(project: Project, tmp_path: Path, step:
         project.git("config", "remote.origin.uploadpack", f"{hang}; git-upload-pack")
     project.write_config(COMMAND, landing={"push": "origin"} if step == "fetch" else {"check": hang})
     project.task("a")
-    with project.start("up") as swarm:
+    flags = ["--drain"] if step == "check" else []  # an interrupted drain has failed
+    with project.start("up", *flags) as swarm:
         until(started.exists)
         try:
             swarm.send_signal(signal.SIGINT)
-            assert swarm.wait(60) == 0
+            assert swarm.wait(60) == len(flags)
         finally:
             started.unlink()
         assert "stopped before any agent started" in swarm.stderr.read()

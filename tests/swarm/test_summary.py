@@ -155,7 +155,7 @@ def test_merging_failed_work_is_not_advised(project: Project, cli: InProcess) ->
     scenario.add("a")
     scenario.fail(scenario.finish("a"))
     output = cli.run("down")
-    assert "kept: the branch tessera/a/1 of a failed task" in output
+    assert "not merged: the branch tessera/a/1 of a failed task" in output
     (command,) = advice_in(output)
     assert command.startswith("git diff ")
     cli.paste(command)
@@ -180,8 +180,12 @@ def test_questions_and_failed_landings_are_reported_by_title(
     landing, progress = store.claim("work.landing", "w"), TaskProgress(store, WorkerSpec("w", ".", ("work",)))
     receipt = store.submit("land:a", landing.fencing_token, None, "failed", ok=False, error="rejected")
     progress.settled(Report(landing, reports.DONE, 1))
-    progress.settled(Report(landing, reports.FAILED, 1, "the task is now dead; rejected", receipt))
-    assert capsys.readouterr().err == "landing failed: Fix the parser (no retries left): rejected\n"
+    why = f"the task is now dead; rejected: {'noise ' * 500}the branch is protected"
+    progress.settled(Report(landing, reports.FAILED, 1, why, receipt))
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith("landing failed: Fix the parser (no retries left): rejected")
+    assert line.endswith("the branch is protected")
+    assert len(line) < 700
 
 
 def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
@@ -201,7 +205,7 @@ def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
     assert not any(text in output for text in ("done:", "land:a", "git merge"))
     assert output.endswith("fixes: 1 landed\n")
     (cleanup,) = advice_in(cli.run("down"))
-    assert f"branches of failed attempts at tasks that have landed: 1. To delete them: {cleanup}" in output
+    assert f"failed attempts at tasks that have landed: 1. To delete them: {cleanup}" in output
     for command in advice_in(output):
         cli.paste(command)
     assert project.branches() == ["main"]

@@ -214,9 +214,9 @@ def test_another_clone_without_a_remote(project: Project, cli: InProcess) -> Non
     project.write_config({"command": "true"})
     project.task("a")
     started_at = project.store.counts().as_of
-    lease = project.store.claim("fixes", "claude-1@laptop:/home/ann/project")
+    lease = project.store.claim("fixes", "claude-1@laptop:/srv/project")
     output = cli.run("up", "--drain", code=1)
-    assert "another clone (laptop:/home/ann/project) is working on the same queues" in output
+    assert "another clone (laptop:/srv/project) is working on the same queues" in output
     assert 'Set push = "origin"' in output
 
     project.store.submit("a", lease.fencing_token, {}, "done")
@@ -226,7 +226,7 @@ def test_another_clone_without_a_remote(project: Project, cli: InProcess) -> Non
         project.store.claim("fixes", worker)
     assert other_clones.holding_leases(project.store, ["fixes"], project.path) == set()
     active = other_clones.active_since(project.store, ["fixes"], project.path, started_at)
-    assert active == {"laptop:/home/ann/project"}
+    assert active == {"laptop:/srv/project"}
 
 
 def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: World) -> None:
@@ -313,7 +313,8 @@ def test_undo(project: Project, cli: InProcess, tmp_path: Path) -> None:
     (worktree.path / "half.txt").write_text("Half of it\n")
 
     output = cli.run("down", "--undo")
-    assert "tessera/half/1 (1 file changed, 1 insertion(+)). To merge it: git merge tessera/half/1" in output
+    assert "tessera/half/1 (1 file changed, 1 insertion(+)). To see its changes: git diff " in output
+    assert f"kept: the store {project.path}/tessera.db" in output
     assert "agents = [" in output
     assert (tmp_path / "released").read_text().split() == ["landing", "half+1"]
     assert not state.exists()
@@ -344,10 +345,11 @@ def test_leftovers(project: Project) -> None:
     leftovers.collect(project.store, repository, Workspaces(repository, config.Workspace(), print))
     leftovers.delete_merged(repository, main)
     saved, unknown, waits = leftovers.report(repository.checkout, main)
-    assert project.git("show", f"{saved.split()[-1]}:a.txt") == "one"
+    branch = saved.partition("...")[2]
+    assert project.git("show", f"{branch}:a.txt") == "one"
     assert "unknown+1 (0.0 MB)" in unknown
     assert "On branch tessera/waits/2" in project.git(*shlex.split(advice_in(waits)[0])[1:])
-    assert project.branches() == ["main", saved.split()[-1]]
+    assert project.branches() == ["main", branch]
 
 
 def test_tasks_start_in_list_order(project: Project, cli: InProcess, tmp_path: Path) -> None:

@@ -36,7 +36,7 @@ def up(url: str, key_file: str | None, tasks: Path | None, drain: bool, unit: bo
     after the next `tessera up`.
 
     With --drain, the exit code is 1 if a task failed, could not land, or stays blocked by a problem that you
-    must fix. Questions from agents are waited for.
+    must fix, and also if you stop it while tasks are left. Questions from agents are waited for.
 
     \b
     Example:
@@ -122,7 +122,7 @@ def _without_password(url: str) -> str:
 def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     """Stop this repository's agents.
 
-    Waits until their tasks are released. Their files and conversations are kept for the next `tessera up`.
+    Waits until their tasks are released. Agents resume after the next `tessera up`; a plain command restarts.
     Then lists the work that has not landed, even if no agents were running.
 
     With --undo, the repository returns to its earlier state, except for the commits. Unmerged branches are

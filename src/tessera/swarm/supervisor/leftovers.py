@@ -111,7 +111,8 @@ def report(checkout: Checkout, target: str, tasks: Iterable[UserTask] = ()) -> I
         advice = f"To delete them: {shlex.join(['git', 'branch', '-D', *failed_attempts])}"
         if len(failed_attempts) > LINES_MAX:
             advice = f"To list all of the agents' branches: {_LIST_BRANCHES}"
-        yield f"branches of failed attempts at tasks that have landed: {len(failed_attempts):,}. {advice}"
+        what = "branches of interrupted or failed attempts at tasks that have landed"
+        yield f"{what}: {len(failed_attempts):,}. {advice}"
     failed = {name for name, task in by_name.items() if task.status is Status.FAILED}
     yield from _unmerged_branches(checkout, target, unmerged, failed)
     yield from _worktrees(checkout)
@@ -120,7 +121,7 @@ def report(checkout: Checkout, target: str, tasks: Iterable[UserTask] = ()) -> I
 def _unmerged_branches(
     checkout: Checkout, target: str, branches: Mapping[str, str], failed: set[str]
 ) -> Iterator[str]:
-    """Yield a line for each branch. Merging is not advised for the work of the `failed` tasks."""
+    """Yield a line for each branch. Never advise a merge, which would bypass the hooks and the check."""
     by_commit = {commit: branch for branch, commit in branches.items()}
     if 1 < len(by_commit) <= PAGE_MAX:  # omit branches that are part of another one
         tips = checkout.git.text("merge-base", "--independent", *by_commit).split()
@@ -130,13 +131,11 @@ def _unmerged_branches(
         with suppress(GitError):
             base = checkout.git.text("merge-base", target, commit)
             size = checkout.git.text("diff-tree", "-r", "--shortstat", base, commit).strip() or "no change"
-        if _task_part(branch) in failed:
-            command = shlex.join(["git", "diff", f"{target[:12]}...{branch}"])
-            yield f"kept: the branch {branch} of a failed task ({size}). To see its changes: {command}"
-        else:
-            yield f"not merged: the branch {branch} ({size}). To merge it: git merge {shlex.quote(branch)}"
-    if len(by_commit) > LINES_MAX:
-        yield f"{len(by_commit) - LINES_MAX:,} more branches are not merged. To list them: {_LIST_BRANCHES}"
+        command = shlex.join(["git", "diff", f"{target[:12]}...{branch}"])
+        whose = " of a failed task" if _task_part(branch) in failed else ""
+        yield f"not merged: the branch {branch}{whose} ({size}). To see its changes: {command}"
+    if (more := len(branches) - min(len(by_commit), LINES_MAX)) > 0:
+        yield f"other branches that are not merged: {more:,}. To list them: {_LIST_BRANCHES}"
 
 
 def _worktrees(checkout: Checkout) -> Iterator[str]:

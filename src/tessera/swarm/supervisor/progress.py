@@ -47,7 +47,9 @@ class TaskProgress:
             title = shortened(title_of(context.handover.title, lease.brief) or lease.task_id, TITLE_CHARS)
             self._titles[lease.task_id] = title
             if not any(blockers.kind_of(one) and not one.answered_at for one in context.handover.questions):
-                say(f"started: {title}{_occasion(lease)}")  # a blocked task is retried every few seconds
+                say(
+                    f"started: {title}{_occasion(lease, is_agent=is_agent)}"
+                )  # a blocked task is retried every few seconds
             outcome = await handler(lease, context)
             if isinstance(outcome, Release) and not context.stopping:
                 await asyncio.to_thread(self._report_release, lease, title)
@@ -129,6 +131,12 @@ def read_title(store: Tessera, task_id: str) -> str:
     return task_id
 
 
+def abridged(error: str) -> str:
+    """Return an error on one line. Of a long one, keep the start and the end, where the cause usually is."""
+    line = shortened(error, sys.maxsize)
+    return line if len(line) <= 2 * REASON_CHARS else f"{line[:REASON_CHARS]} … {line[-REASON_CHARS:]}"
+
+
 def _failure(report: Report) -> str:
     """Return whether and when a failed task is retried, followed by the error."""
     state, separator, error = report.why.partition("; ")
@@ -138,13 +146,13 @@ def _failure(report: Report) -> str:
         outlook = "no retries left"
     else:
         outlook = "will be retried" + state.partition("will be retried")[2]
-    return f"({outlook}): {shortened(error, REASON_CHARS)}"
+    return f"({outlook}): {abridged(error)}"
 
 
-def _occasion(lease: Lease) -> str:
+def _occasion(lease: Lease, *, is_agent: bool) -> str:
     """Return why a task starts again, or an empty string if this is its first start."""
     if lease.failures:
         return f" (retry {lease.failures})"
     if lease.attempts > 1:
-        return " (resumed)"
+        return " (resumed)" if is_agent else " (restarted)"
     return " (sent back)" if landing_tasks.original_id(lease.task_id) != lease.task_id else ""

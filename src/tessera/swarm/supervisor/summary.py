@@ -6,10 +6,9 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
-from tessera.swarm.supervisor.progress import REASON_CHARS, read_title
+from tessera.swarm.supervisor.progress import abridged, read_title
 from tessera.swarm.supervisor.task_status import Status, UserTask
 
 _OPEN_QUESTIONS: Final = ("questions", "list", "--open")
@@ -35,7 +34,7 @@ def _failures(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iter
     for task in recent:
         last = task.last
         what = "failed" if last.task_id in task.task_ids else "could not land"
-        yield f"{what}: {read_title(store, task.task_ids[0])}: {shortened(task.reason, REASON_CHARS)}"
+        yield f"{what}: {read_title(store, task.task_ids[0])}: {abridged(task.reason)}"
         if last.state == "dead":
             yield f"  To see why: {advice.command('tasks', 'logs', last.task_id)}"
         if last.state != "done":  # a refusal is final

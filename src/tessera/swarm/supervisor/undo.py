@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from pathlib import Path
 
 from tessera.swarm.config import FILE, Workspace
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
-from tessera.swarm.git.remote import FETCHED_REFS
+from tessera.swarm.git.remote import FETCHED_REFS, WORK_REFS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.supervisor import default_store, leftovers
@@ -40,8 +41,13 @@ def clear(
     state_directory.remove_tree(control)
     for line in leftovers.report(checkout, head, tasks):
         say(line)
-    for ref in checkout.git.refs(FETCHED_REFS):
+    fetched = checkout.git.refs(FETCHED_REFS)
+    for ref in fetched:
         checkout.git.run("update-ref", "-d", ref)
+    if fetched and checkout.task_branches():
+        say(f"kept: any {WORK_REFS}* on the remote, because other machines may still land that work")
+    if Path(location).is_relative_to(checkout.root) and Path(location).exists():
+        say(f"kept: the store {location}, with your tasks. Git no longer ignores it")
     for path in (location, str(checkout.root / default_store.NAME)):
         checkout.unignore_store(path)
     settings = checkout.root / FILE

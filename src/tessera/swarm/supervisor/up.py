@@ -34,6 +34,7 @@ MISS_LIMIT: Final = 10
 POLL_SECONDS: Final = 0.5
 MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
 NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
+_UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
 
 
 class RunningSwarm:
@@ -79,13 +80,13 @@ class RunningSwarm:
     def run(self, signals: Signals, listed: Collection[str], *, drain: bool) -> bool:
         """Run the preflight, and then keep all processes running until a signal arrives.
 
-        With `drain`, also stop when there is nothing left to do. Return False if a task is blocked, or if a
+        With `drain`, also stop when there is nothing left to do. Return False if a task is left, or if a
         task failed in this run or is `listed` and has failed. Raise `InvalidRequest` if the preflight fails.
         """
         self._clean_up_after_all()  # an earlier swarm may have been killed
         if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
             self._say("stopped before any agent started")
-            return True
+            return self._drain.is_empty()
         self._say(f"To see the agents and their questions: {self._advice.command('top')}")
         try:
             while not signals.stop.is_set():
@@ -198,7 +199,7 @@ class RunningSwarm:
         ):
             self._say(line)
         return not any(
-            task.status is Status.BLOCKED
+            task.status in _UNFINISHED
             or (
                 task.status is Status.FAILED
                 and (task.task_ids[0] in listed or task.last.updated_at >= self._drain.started_at)
