@@ -54,6 +54,36 @@ def test_a_secret_in_an_earlier_commit_does_not_land(
     assert not has_object(project, origin, b"hunter2")
 
 
+def test_a_squash_publishes_none_of_the_agents_commits(project: Project, swarm: Swarm, origin: Path) -> None:
+    """The agent commits a secret and removes it. A branch of the user that it merges stays an ancestor."""
+    project.git("branch", "feature", project.git("commit-tree", "-p", "main", "-m", "Feature", "main^{tree}"))
+    secret = f"echo hunter2 > settings; {UNCHECKED_COMMIT} Own; git branch backup"
+    swarm.task(
+        "a", f"{secret}; exit 1", "git merge -q tessera/a/1; git merge -q feature; echo from-env > settings"
+    )
+
+    swarm.drain(strategy="squash", push="origin")
+
+    assert project.git("-C", str(origin), "show", "main:settings") == "from-env"
+    assert not has_object(project, origin, b"hunter2")
+    assert project.git("log", "-1", "--format=%s", f"{project.outputs('a')[-1]['commit']}^") == "Feature"
+    assert project.branches() == ["feature", "main"]
+
+
+def test_a_copied_file_cannot_be_committed(project: Project, swarm: Swarm, origin: Path) -> None:
+    """It is rejected again if the next attempt, which starts with the file staged, leaves it in."""
+    project.commit(".gitignore", ".env\nbuilt")
+    project.write(".env", "hunter2")
+    swarm.workspace = {"copy": [".env"]}
+    swarm.task("a", "touch built; git add --force .env built", "true", "git rm -q --cached .env")
+
+    swarm.drain(push="origin")
+
+    assert ["the user's checkout: .env." in error for error in swarm.errors("a")] == [True, True]
+    assert project.files() == [".gitignore", "README", "built"]
+    assert not has_object(project, origin, b"hunter2")
+
+
 @cases("strategy", "merge", "squash", "rebase")
 def test_the_commit_msg_hook_edits_the_message_that_lands(
     project: Project, swarm: Swarm, strategy: str

@@ -31,6 +31,7 @@ _OPERATIONS: Final = {
 }
 _GENERATED: Final = "tessera-generated"
 _EARLIER_WORK: Final = "tessera-earlier-work"  # exists only until generated files are recorded
+_COPIED: Final = "tessera-copied"
 _REAL_HEAD: Final = "tessera-real-head"
 # The attribute `conflict-marker-size` makes markers longer.
 _CONFLICT_START: Final = re.compile(rb"^<{7,} ", re.MULTILINE)
@@ -235,6 +236,15 @@ class Worktree:
         if setting not in _content(config):
             with config.open("ab") as settings:
                 settings.write(setting)
+
+    def record_copied_files(self, names: Iterable[str]) -> None:
+        """Record the paths of the user's ignored files that belong in this worktree but in no commit."""
+        with atomic_write(self.git_dir / _COPIED, sync=False) as file:
+            file.write(_joined(names))
+
+    def copied_files(self) -> set[str]:
+        """Return the paths that were passed to `record_copied_files`."""
+        return set(os.fsdecode(_content(self.git_dir / _COPIED)).split("\0")[:-1])
 
     def files_with_conflict_markers(self, base: str) -> list[str]:
         """Return the files that changed since `base` and have gained conflict markers."""

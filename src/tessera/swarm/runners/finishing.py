@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from tessera.swarm.git import submodules
@@ -11,13 +11,13 @@ from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
-from tessera.swarm.runners import commit_check
+from tessera.swarm.runners import commit_check, squashing
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.commit_hooks import CommitHooks, Rejected, RunCommand
-from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS
 from tessera.worker import Context, Failed
 
 MEGABYTE: Final = 1_000_000
+FILES_SHOWN_MAX: Final = 20
 
 
 def commit_work(
@@ -33,15 +33,14 @@ def commit_work(
 
     Raises:
         Failed: The worktree does not hold finished work.
-        Rejected: A hook or the file size limit rejected the work.
+        Rejected: A hook rejected the work, or it adds a private or very large file.
         Blocked: A hook is broken.
     """
     place = saved.worktree
     _require_finished(repository, worktree, place)
     worktree.stage()
     if marked := worktree.files_with_conflict_markers(place.base):
-        names = os.fsencode(", ".join(marked)).decode(errors="replace")
-        raise Failed(f"conflict markers are left in {names}")
+        raise Failed(f"conflict markers are left in {_listed(marked)}")
     lease, files = context.lease, [] if worktree.is_merging() else worktree.staged_files()
     if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
@@ -49,9 +48,8 @@ def commit_work(
     has_committed = worktree.commit(message, sign=repository.signs)
     if worktree.head() == place.base:
         return message
-    is_squashed = hooks.runs("pre-commit") and _squash_interim_commits(
-        worktree, [place.base, *saved.includes]
-    )
+    is_squashed = squashing.drop_unchecked_history(repository, worktree, saved, hooks.runs("pre-commit"))
+    _reject_copied_files(worktree, place.base)
     _reject_large_files(worktree, place.base, repository.landing.max_file_mb)
     final = hooks.run(message)
     if is_squashed or final != message or worktree.staged_files():
@@ -98,27 +96,15 @@ def _return_to_branch(
         git.run("update-ref", "-d", HEADS + other)  # the next agent may choose the same name
 
 
-def _squash_interim_commits(worktree: Worktree, finished: Sequence[str]) -> bool:
-    """Squash Tessera's commits of unfinished work with all later commits. Return True if there were any.
-
-    No hook has seen these commits, so one may hold a secret that was deleted afterwards. The history of the
-    commits in `finished` stays.
-    """
-    git, excluded = worktree.git, (f"^{commit}" for commit in finished)
-    log = ("log", "-z", "--reverse", "--topo-order", "--ignore-missing", "--format=%H %P%n%s")
-    replaced: dict[str, list[str]] = {}  # the parents of each commit
-    for entry in git.fields(*log, "HEAD", *excluded, "--"):
-        ids, _, subject = entry.partition("\n")
-        commit, *parents = ids.split()
-        if subject.startswith(INTERIM_SUBJECTS) or replaced.keys() & parents:
-            replaced[commit] = parents
-    if not replaced:
-        return False
-    kept = [parent for parents in replaced.values() for parent in parents if parent not in replaced]
-    options = [f"-p{parent}" for parent in git.text("merge-base", "--independent", *kept).split()]
-    squashed = git.text("commit-tree", "--no-gpg-sign", *options, "-m", "Unfinished: squashed", "HEAD^{tree}")
-    git.run("update-ref", "HEAD", squashed)
-    return True
+def _reject_copied_files(worktree: Worktree, base: str) -> None:
+    """Raise `Rejected` if any new commit adds a file that was copied from the user's checkout."""
+    if copied := worktree.copied_files():
+        options = ("-z", "--format=", "--name-only", "--no-renames", "--diff-filter=A", "-c")
+        if added := copied.intersection(worktree.git.fields("log", *options, f"{base}..HEAD", "--")):
+            raise Rejected(
+                f"the change adds private files that were copied from the user's checkout: {_listed(added)}."
+                " Take them out of the change with `git rm --cached`"
+            )
 
 
 def _reject_large_files(worktree: Worktree, base: str, limit_mb: float) -> None:
@@ -135,6 +121,11 @@ def _reject_large_files(worktree: Worktree, base: str, limit_mb: float) -> None:
     ]
     if large:
         raise Rejected(
-            f"the change adds files over the limit of {limit_mb:g} MB: {', '.join(large[:10])}."
+            f"the change adds files over the limit of {limit_mb:g} MB: {_listed(large)}."
             " Remove them, or ask a person to raise `max_file_mb` under [landing]"
         )
+
+
+def _listed(names: Iterable[str]) -> str:
+    """Join the first few file names, which need not be valid UTF-8."""
+    return os.fsencode(", ".join(sorted(names)[:FILES_SHOWN_MAX])).decode(errors="replace")

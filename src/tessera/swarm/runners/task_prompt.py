@@ -20,6 +20,7 @@ _PLACE: Final = """\
 You work alone, in a git worktree of your own: {path}, on the branch {branch}.
 Change files only there. You need not commit: Tessera commits the remaining changes when you finish.
 Files that git ignores are discarded. If one belongs to the result, add it with `git add --force`.
+Never add an ignored file that was there when you started, such as `.env`.
 Do not push, switch branches or use `git stash`.
 If git rejects a commit because files belong to another task, undo your changes to those files.
 """

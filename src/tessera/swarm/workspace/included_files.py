@@ -39,6 +39,7 @@ def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> Non
         return
     private = _private_paths(checkout.root)
     selected = _select(checkout, patterns, private)
+    worktree.record_copied_files(selected)  # including any that an earlier attempt has added
     tracked = set(worktree.git.fields("ls-files", "-z")) if selected else set()
     names = [name for name in selected if name not in tracked]
     names.sort(key=lambda name: os.path.islink(f"{checkout.root}/{name}"))  # a link needs its target first

@@ -1,0 +1,56 @@
+"""Squash a task's commits before they leave the machine, if their history must not be published.
+
+Hooks check only a task's complete change. An intermediate commit may hold a secret that a later one deleted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tessera.swarm.git.checkout import TASK_BRANCHES
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS
+
+
+def drop_unchecked_history(
+    repository: Repository, worktree: Worktree, saved: Checkpoint, has_hook: bool
+) -> bool:
+    """Replace commits at HEAD with one that has a provisional message. Return True if any were replaced.
+
+    With the squash strategy, these are all of the task's own commits. Otherwise, if there is a `pre-commit`
+    hook, they are Tessera's commits of unfinished work, which bypass it, and everything after them.
+    """
+    squash_all = repository.landing.strategy == "squash"
+    if not (squash_all or has_hook):
+        return False
+    replaced: dict[str, list[str]] = {}  # the parents of each commit
+    for commit, parents, subject in _own_commits(repository, worktree, saved):
+        if squash_all or subject.startswith(INTERIM_SUBJECTS) or replaced.keys() & parents:
+            replaced[commit] = parents
+    if len(replaced) < 2:
+        return False
+    git, branch = worktree.git, saved.worktree.branch
+    kept = [parent for parents in replaced.values() for parent in parents if parent not in replaced]
+    options = [f"-p{parent}" for parent in git.text("merge-base", "--independent", *kept).split()]
+    squashed = git.text("commit-tree", "--no-gpg-sign", *options, "-m", "Unfinished: squashed", "HEAD^{tree}")
+    git.run("update-ref", "HEAD", squashed)
+    for earlier, commit in repository.branches.of_task(branch.split("/")[-2]).items():
+        if earlier != branch and commit in replaced:  # landing would no longer recognize it as merged
+            repository.branches.delete(earlier, if_part_of=commit)
+    return True
+
+
+def _own_commits(
+    repository: Repository, worktree: Worktree, saved: Checkpoint
+) -> Iterator[tuple[str, list[str], str]]:
+    """Yield the id, parents and subject of each commit that this task made, oldest first."""
+    refs = repository.checkout.git.refs("refs/heads", "refs/remotes")
+    users = (commit for ref, commit in refs.items() if not ref.startswith(TASK_BRANCHES))
+    excluded = "".join(f"^{commit}\n" for commit in (saved.worktree.base, *saved.includes, *users))
+    options = ("-z", "--reverse", "--topo-order", "--format=%H %P%n%s", "--ignore-missing", "--stdin")
+    for entry in worktree.git.fields("log", *options, "HEAD", "--", stdin=excluded.encode()):
+        ids, _, subject = entry.partition("\n")
+        commit, *parents = ids.split()
+        yield commit, parents, subject
