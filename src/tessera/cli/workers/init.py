@@ -100,7 +100,8 @@ def _installed_programs() -> list[str]:
     if programs := [name for name in TESTED if shutil.which(name)]:
         return programs
     raise InvalidRequest(
-        f"no agent program found: install one of {', '.join(TESTED)}, or name another with --agent"
+        f"no agent program found: install one of {', '.join(TESTED)}, or name another with --agent."
+        ' To use your own script, run `tessera init --agent sh`, and replace `program` with `command = "…"`'
     )
 
 
