@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.swarm.in_process import invoke
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm, cases
 
@@ -97,6 +98,25 @@ def test_a_dependent_edits_the_lines_of_its_dependency(
     assert subjects(project, "--first-parent") == ["Change user.txt", "Do a", "Do b", "Do c"]
     assert project.git("show", "main:a.txt") == "three"
     assert (project.files(), project.branches()) == (["README", "a.txt", "user.txt"], ["main"])
+
+
+@cases("strategy", "squash", "rebase")
+def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
+    project: Project, swarm: Swarm, strategy: str
+) -> None:
+    """Each task extends the same file. It starts when all but its direct dependency have landed."""
+    project.write_config(landing={"strategy": strategy})
+    for previous, name in ("", "a"), "ab", "bc", "cd", "de":
+        swarm.task(name, f"echo {name} >> log.txt", depends_on=list(previous))
+        swarm.work()
+        if previous:
+            invoke(project, "land", "fixes", "--worker", "lander", "--once", "--config", "swarm.toml")
+            assert project.git("show", "main:log.txt").endswith(previous)
+
+    swarm.land(strategy=strategy)
+
+    assert project.git("show", "main:log.txt").split() == list("abcde")
+    assert subjects(project, "--first-parent") == [f"Do {name}" for name in "abcde"]
 
 
 @every_strategy

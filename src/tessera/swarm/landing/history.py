@@ -13,6 +13,7 @@ from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
 from tessera.swarm.landing.outcomes import NeedsChanges
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS, compose, trailers_of, with_trailers
+from tessera.swarm.runners.earlier_work import landed_parts
 
 FILES_SHOWN_MAX: Final = 50
 
@@ -38,8 +39,7 @@ class History:
         """Add a branch's work on top of a commit. Return the new tip, or why the work does not fit."""
         work, strategy = candidate.work, self._repository.landing.strategy
         replaced = provenance.replacements(self._git, onto, *work.bases) if work.includes else {}
-        squashed = [commit for commit in work.includes if commit in replaced]
-        # Included work that landed as a squash must count as merged, or it would conflict with its own copy.
+        squashed = landed_parts(self._git, work, onto, replaced)
         start = (
             self.commit(f"{onto}^{{tree}}", [onto, *squashed], "Merge base", sign=False) if squashed else onto
         )

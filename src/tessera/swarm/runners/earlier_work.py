@@ -5,13 +5,14 @@ That is the work of dependencies and subtasks, work that was sent back, and that
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.queue.models import Lease
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import provenance
+from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners.task_prompt import bullets
@@ -54,6 +55,27 @@ def missing(repository: Repository, work: Work) -> str:
     return f"{problem} or on {repository.remote.label}. Run `tessera up` in the clone that has it."
 
 
+def landed_parts(git: Git, work: Work, tip: str, replaced: Container[str]) -> list[str]:
+    """Return the latest commits in the history of `work` that `tip` contains only as squashed copies.
+
+    These must count as merged, or their changes would conflict with the copies. So must Tessera's own merges
+    of them. Otherwise git finds two merge bases, which conflict with each other in the same way.
+    """
+    parts = [commit for commit in work.includes if commit in replaced and git.resolve(commit)]
+    if not parts:
+        return []
+    log = ("log", "-z", "--reverse", "--topo-order", "--format=%H %P%n%s")
+    unlanded: set[str] = set()
+    for entry in git.fields(*log, work.commit, "--not", tip, *parts, "--"):
+        ids, _, subject = entry.partition("\n")
+        commit, *parents = ids.split()
+        if len(parents) > 1 and subject.startswith(MERGE_SUBJECT) and unlanded.isdisjoint(parents):
+            parts.append(commit)
+        else:
+            unlanded.add(commit)
+    return git.text("merge-base", "--independent", *parts).split()
+
+
 def merge(
     repository: Repository, worktree: Worktree, base: str, works: Sequence[Work], rejected: str | None
 ) -> Merged:
@@ -73,10 +95,9 @@ def merge(
     while remaining and not conflicts:
         work = remaining.pop(0)
         replaced = provenance.replacements(git, base, *work.bases) if work.includes else {}
-        for commit in work.includes:  # without this, the changes would conflict with their squashed copy
-            if commit in replaced and git.resolve(commit):
-                worktree.merge(commit, "--no-ff", "--strategy=ours")
-                worktree.commit(f"{MERGE_SUBJECT} {commit[:12]}, which has landed", sign=repository.signs)
+        for commit in landed_parts(git, work, base, replaced):
+            worktree.merge(commit, "--no-ff", "--strategy=ours")
+            worktree.commit(f"{MERGE_SUBJECT} {commit[:12]}, which has landed", sign=repository.signs)
         if not (conflicts := worktree.merge(work.commit, "--ff")):
             worktree.commit(f"{MERGE_SUBJECT} {work.branch}", sign=repository.signs)
     if rejected and repository.clone.import_commit(rejected):
