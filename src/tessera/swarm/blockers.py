@@ -13,12 +13,16 @@ from enum import StrEnum
 from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import PAGE_MAX
+from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.worker import Context, Release
 
 RETRY_SECONDS: Final = 5.0
+# A retry may fetch, create a worktree and run setup, so the delay grows with the time spent blocked.
+BACKOFF_SHARE: Final = 0.1
+BACKOFF_SECONDS_MAX: Final = 60.0
 QUESTION_CHARS_MAX: Final = 2_000
 NEEDS_ANSWER: Final = "needs an answer (`tessera questions list --open`)"  # introduces any other question
 _TAG: Final = "blocked:"
@@ -47,22 +51,25 @@ class Blocked(Exception):
 
 
 def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str], object]) -> Release:
-    """Tell the user about a problem unless they already know, and return the outcome for the handler.
+    """Ask about a problem unless its question is still open, and return the outcome for the handler.
 
     `summary` introduces the message, such as "cannot land yet: Fix the parser".
     """
-    message = str(blocked)
+    asked = next(
+        (q for q in context.handover.questions if kind_of(q) is blocked.kind and q.answered_at is None), None
+    )
+    if asked is not None:
+        blocked_us = instant_us(context.lease.claimed_at) - instant_us(asked.asked_at)
+        backoff = 0 if blocked.kind is Kind.CHECKOUT else BACKOFF_SHARE * blocked_us / SECOND_US
+        return Release(max(blocked.retry_seconds, min(backoff, BACKOFF_SECONDS_MAX)))
+    message = str(blocked).encode(errors="replace").decode()  # file names need not be UTF-8
     if len(message) > QUESTION_CHARS_MAX:
         message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"
     text = f"{summary}\n{message}{_ENDING}"
-    if not any(
-        kind_of(asked) is blocked.kind and (asked.answered_at is None or asked.question == text)
-        for asked in context.handover.questions
-    ):
-        resolve(context)
-        with suppress(TesseraError):  # for example, the task has reached its limit of questions
-            context.ask(text, answer_schema={"$comment": _TAG + blocked.kind})
-        say(text)
+    resolve(context)
+    with suppress(TesseraError):  # the next retry asks again
+        context.ask(text, answer_schema={"$comment": _TAG + blocked.kind})
+    say(text)
     return Release(blocked.retry_seconds)
 
 

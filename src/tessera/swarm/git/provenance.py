@@ -7,11 +7,14 @@ trailer. The target's history alone then shows what has landed, on any machine a
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from tessera.swarm.git.command import Git
 
 SOURCE_TRAILER: Final = "Source-Commit"
+_TREE_TRAILER: Final = "Merged-Tree"
+LANDED_SUFFIX: Final = ", which has landed"  # ends the subject of a merge that takes no changes
 _SOURCE: Final = re.compile(rf"^{SOURCE_TRAILER}: ([0-9a-f]+)$", re.MULTILINE)
 
 
@@ -25,6 +28,31 @@ def replacements(git: Git, tip: str, *since: str) -> dict[str, str]:
         *("--ignore-missing", tip, *(f"^{commit}" for commit in since), "--"),
     )
     return {source: entry.partition("\n")[0] for entry in entries for source in _SOURCE.findall(entry)}
+
+
+def automatic_merge_message(subject: str, tree: str) -> str:
+    """Return the message for a merge that has no changes of its own. The tree shows if it was amended."""
+    return f"{subject}\n\n{_TREE_TRAILER}: {tree}"
+
+
+def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *since: str) -> list[str]:
+    """Return the ancestors of `commit` whose changes are in `tip` only as a squashed or rebased copy.
+
+    They must count as merged, or they would conflict with that copy. They are the landed commits among
+    `includes`, and the automatic merges of landed commits.
+    """
+    replaced = replacements(git, tip, *since) if includes else {}
+    parts = [part for part in includes if part in replaced and git.is_ancestor(part, commit)]
+    log = ("log", "-z", "--merges", "--reverse", "--topo-order", "--format=%H %T %P%n%B")
+    for entry in git.fields(*log, f"{tip}..{commit}", "--") if parts else ():
+        ids, subject, *body = entry.split("\n")
+        merge, tree, *parents = ids.split()
+        sources = parents[:1] if subject.endswith(LANDED_SUFFIX) else parents
+        if f"{_TREE_TRAILER}: {tree}" in body and all(
+            source in parts or git.is_ancestor(source, tip) for source in sources
+        ):
+            parts.append(merge)
+    return parts
 
 
 def landed_as(git: Git, commit: str, tip: str, *since: str) -> str | None:

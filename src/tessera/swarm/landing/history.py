@@ -13,7 +13,6 @@ from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
 from tessera.swarm.landing.outcomes import NeedsChanges
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS, compose, trailers_of, with_trailers
-from tessera.swarm.runners.earlier_work import landed_parts
 
 FILES_SHOWN_MAX: Final = 50
 
@@ -38,8 +37,7 @@ class History:
     def add(self, worktree: Worktree, onto: str, candidate: Candidate) -> str | NeedsChanges:
         """Add a branch's work on top of a commit. Return the new tip, or why the work does not fit."""
         work, strategy = candidate.work, self._repository.landing.strategy
-        replaced = provenance.replacements(self._git, onto, *work.bases) if work.includes else {}
-        squashed = landed_parts(self._git, work, onto, replaced)
+        squashed = provenance.squashed_parts(self._git, work.commit, work.includes, onto, *work.bases)
         start = (
             self.commit(f"{onto}^{{tree}}", [onto, *squashed], "Merge base", sign=False) if squashed else onto
         )
@@ -47,7 +45,7 @@ class History:
         if conflicts := worktree.merge(work.commit):
             return NeedsChanges(self._describe_conflicts(start, work.commit, conflicts))
         tree, message = worktree.git.text("write-tree"), _message(candidate)
-        included = [c for c in work.includes if c not in replaced and not self._git.is_ancestor(c, onto)]
+        included = [c for c in work.includes if c not in squashed and not self._git.is_ancestor(c, onto)]
         sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
         if strategy in (None, "merge") and not squashed and self._is_signed_enough(onto, work.commit):
             subject = "" if strategy else f"Merge {work.branch}\n\n"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
@@ -21,7 +21,7 @@ from tessera.swarm.landing import tasks
 from tessera.swarm.landing.outcomes import Landed, NeedsApproval, NeedsChanges, Outcome, Postponed, SentBack
 from tessera.swarm.runners.commit_message import summary_of
 from tessera.swarm.runners.permissions import ANSWER_SCHEMA
-from tessera.swarm.runners.work import Returned, Work, split_brief, title_of, work_in
+from tessera.swarm.runners.work import Returned, Work, split_brief, stored_output, title_of, work_in
 from tessera.triage.causes import error_summary
 from tessera.worker import Context, Failed, Park, Release
 
@@ -84,6 +84,10 @@ class Pipeline:
     def __call__(self, lease: Lease, context: Context) -> Any:
         """Land the branch of the task that `lease` names, and return the landing task's outcome."""
         candidate = _candidate(lease, context)
+        again = tasks.sent_back_as(context.store, candidate.task)
+        if again is not None and (returned := split_brief(again.brief)[1]):  # by a lease that then crashed
+            blockers.resolve(context)
+            return msgspec.to_builtins(SentBack(again.task_id, returned.branch, returned.why))
         context.shows_life(lambda: True)  # every step has its own time limit
         try:
             for stage in self._stages:
@@ -109,9 +113,11 @@ class Pipeline:
             case NeedsChanges(why):
                 return msgspec.to_builtins(self._send_back(candidate, why))
             case Landed():
-                self._clean_up(candidate, outcome)
+                lineage = tasks.lineage_of(candidate.context.store, candidate.task)
+                task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
+                self._clean_up(candidate, outcome, task_ids)
                 if not self._quiet:
-                    self._say(f"landed: {candidate.title} ({_size_and_cost(candidate, outcome)})")
+                    self._say(f"landed: {candidate.title} ({_size_and_cost(candidate, outcome, task_ids)})")
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, why: str) -> SentBack:
@@ -134,11 +140,11 @@ class Pipeline:
         self._say(f"sent back to an agent: {candidate.title}: {reason}")
         return SentBack(task_id, work.branch, why)
 
-    def _clean_up(self, candidate: Candidate, landed: Landed) -> None:
+    def _clean_up(self, candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> None:
         """Delete the branches whose commits have all landed."""
         branches, work = self._repository.branches, candidate.work
         names = {work.branch} if branches.is_task_branch(work.branch) else set()
-        for task_id in tasks.attempts_of(candidate.task):
+        for task_id in task_ids:
             names |= branches.of_task(name_of(task_id)).keys()
         for name in names:
             branches.delete(name, if_part_of=work.commit)
@@ -159,7 +165,7 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
         task = store.task(task.task_id, follow=True)
     output = next((done.output for done in lease.dependencies if done.task_id == task.task_id), None)
     if output is None:  # an earlier release requeued landings without their dependency
-        output = next((result.output for result in store.results(task.task_id) if result.ok), None)
+        output = stored_output(store, task.task_id)
     work = work_in(output)
     if work is None or not isinstance(output, dict):
         raise Failed(
@@ -169,12 +175,12 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
     return Candidate(task, output, work, title, context)
 
 
-def _size_and_cost(candidate: Candidate, landed: Landed) -> str:
+def _size_and_cost(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> str:
     """Return a text such as "3 files, $0.42". The cost covers all attempts, and is left out if unknown."""
     output = candidate.output
     files = landed.file_count or output.get("file_count") or len(output.get("files") or ())
     usd = 0.0
-    for task_id in tasks.attempts_of(candidate.task):
+    for task_id in task_ids:
         with suppress(TesseraError):
             usd += sum(
                 job.cost_usd or 0 for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs

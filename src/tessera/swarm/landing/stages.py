@@ -8,11 +8,13 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import tasks
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.outcomes import NeedsApproval, Outcome, Refused
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.runners.earlier_work import missing
 from tessera.swarm.runners.permissions import ALLOW
+from tessera.swarm.runners.work import stored_output, work_in
 
 
 @dataclass(frozen=True)
@@ -35,18 +37,34 @@ class FetchWork:
 
 
 def hold_foreign_commits(git: Git, candidate: Candidate, base: str, target: str) -> Outcome | None:
-    """Ask a person if the work started from commits that the target lacks, because they would land too.
+    """Ask a person if commits that are not meant for the target would land with the work.
 
-    That happens when the work started on another branch, or the target was rewritten. The merge queue applies
-    this each time it merges, since the target can be rewritten while a branch waits.
+    That happens when the work started on another branch, the target was rewritten, or the landing of a
+    dependency was cancelled. The merge queue applies this each time it merges, since all of these can happen
+    while a branch waits.
     """
     work, answers = candidate.work, candidate.context.lease.inputs
+    if answers and answers[-1].input == ALLOW:
+        return None
     log = ("log", "--format=%h %s", "--max-count=5", *work.bases, f"^{base}", "--")
-    foreign = git.text(*log) if work.bases else ""
-    if not foreign or (answers and answers[-1].input == ALLOW):
+    reasons = []
+    if work.bases and (foreign := git.text(*log)):
+        reasons.append(f"It started from commits that would land with it:\n{foreign}")
+    if cancelled := _cancelled_work(git, candidate, base):
+        reasons.append(f"It includes work whose landing was cancelled: {', '.join(cancelled)}")
+    if not reasons:
         return None
     if answers:
         return Refused(work.branch, "a person has refused it")
-    return NeedsApproval(
-        f"May {work.branch} land in {target}? It started from commits that would land with it:\n{foreign}"
-    )
+    return NeedsApproval(f"May {work.branch} land in {target}? " + "\n".join(reasons))
+
+
+def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
+    """Return the branches that would land as part of this one although their own landing was cancelled."""
+    store, includes = candidate.context.store, candidate.work.includes
+    cancelled = tasks.cancelled_prerequisites(store, candidate.task) if includes else []
+    return [
+        work.branch
+        for work in (work_in(stored_output(store, task.task_id)) for task in cancelled)
+        if work and work.commit in includes and not provenance.landed_as(git, work.commit, base, *work.bases)
+    ]

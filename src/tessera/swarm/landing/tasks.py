@@ -19,7 +19,8 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.swarm.runners.work import RETURNED, Returned, split_brief
+from tessera.swarm.landing import outcomes
+from tessera.swarm.runners.work import RETURNED, Returned, split_brief, stored_output
 from tessera.worker import Context
 
 KIND: Final = "land"
@@ -59,19 +60,25 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
 def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, locks: Sequence[str]) -> str:
     """Enqueue the task that fixes work which could not land, and return its id."""
     brief = split_brief(task.brief)[0]
-    task_id = _derived_id(f"again{returned.times}", returned.task)
-    with suppress(NotFound):  # sent back before a crash, perhaps for a differently worded reason
-        return store.task(task_id).task_id
     return store.enqueue(
         queue=task.queue,
         kind=task.kind,
         effect_class=task.effect_class,
         priority=task.priority,
         brief={**brief, RETURNED: msgspec.json.decode(msgspec.json.encode(returned))},
-        task_id=task_id,
+        task_id=_derived_id(f"again{returned.times}", returned.task),
         title=title,
         alone=list(locks),
     )
+
+
+def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
+    """Return the task that was enqueued to fix a task's work, or None if the work was not sent back."""
+    returned = split_brief(task.brief)[1]
+    prefix = f"again{returned.times + 1 if returned else 1}"
+    with suppress(NotFound):
+        return store.task(_derived_id(prefix, attempts_of(task)[0]))
+    return None
 
 
 def landing_id(task_id: str) -> str:
@@ -94,6 +101,48 @@ def attempts_of(task: TaskView) -> list[str]:
         return [task.task_id]
     earlier = [_derived_id(f"again{number}", returned.task) for number in range(1, returned.times)]
     return [returned.task, *earlier, task.task_id]
+
+
+def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
+    """Return the tasks that `attempts_of` names, with their requeues, as far as the store still has them."""
+    found = {}
+    for task_id in attempts_of(task):
+        with suppress(NotFound):
+            member = task if task_id == task.task_id else store.task(task_id, follow=True)
+            found[member.task_id] = member
+            while member.requeued_from is not None:
+                member = store.task(member.requeued_from)
+                found[member.task_id] = member
+    return list(found.values())
+
+
+def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
+    """Return the dependencies and subtasks, also indirect ones, whose landing a person has cancelled."""
+    cancelled, todo, seen = [], lineage_of(store, task), set[str]()
+    while todo:
+        dependent = todo.pop()
+        for task_id in sorted({*dependent.depends_on, *dependent.children} - seen):
+            seen.add(task_id)
+            with suppress(Forbidden, NotFound, ScopeDenied):  # for example, the task has no landing
+                prerequisite = store.task(task_id, follow=True)
+                state = _landing_state(store, prerequisite)
+                if state == "cancelled":
+                    cancelled.append(prerequisite)
+                if state != "landed":
+                    todo.append(prerequisite)
+    return cancelled
+
+
+def _landing_state(store: Tessera, task: TaskView) -> str:
+    """Return "landed", or else the state of the last task or landing that deals with a task's work."""
+    landing = store.task(landing_id(task.task_id), follow=True)
+    if landing.state != "done":
+        return landing.state
+    outcome = outcomes.parse(stored_output(store, landing.task_id))
+    if not isinstance(outcome, outcomes.SentBack):
+        return "landed" if isinstance(outcome, outcomes.Landed) else landing.state
+    again = store.task(outcome.sent_back_as, follow=True)
+    return _landing_state(store, again) if again.state == "done" else again.state
 
 
 def is_held(context: Context) -> bool:

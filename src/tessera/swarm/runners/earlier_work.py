@@ -5,18 +5,18 @@ That is the work of dependencies and subtasks, work that was sent back, and that
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from tessera.queue.models import Lease
+from tessera.core.safe_text import visible
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import provenance
-from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners.task_prompt import bullets
-from tessera.swarm.runners.work import Work, split_brief, work_in
+from tessera.swarm.runners.work import Work, output_of, split_brief, work_in
+from tessera.worker import Context
 
 MERGE_SUBJECT: Final = "Begin with"
 
@@ -30,12 +30,13 @@ class Merged:
     includes: list[str] = field(default_factory=list)
 
 
-def needed_by(lease: Lease, repository: Repository, base: str) -> list[Work]:
+def needed_by(context: Context, repository: Repository, base: str) -> list[Work]:
     """Return the work of other tasks that this task builds on and that `base` lacks, and fetch it.
 
     Raise `Blocked` if some of it is not available on this machine.
     """
-    works = [work_in(task.output) for task in (*lease.dependencies, *lease.children)]
+    lease = context.lease
+    works = [work_in(output_of(context.store, task)) for task in (*lease.dependencies, *lease.children)]
     needed = [
         work
         for work in (*works, split_brief(lease.brief)[1])
@@ -55,59 +56,39 @@ def missing(repository: Repository, work: Work) -> str:
     return f"{problem} or on {repository.remote.label}. Run `tessera up` in the clone that has it."
 
 
-def landed_parts(git: Git, work: Work, tip: str, replaced: Container[str]) -> list[str]:
-    """Return the latest commits in the history of `work` that `tip` contains only as squashed copies.
-
-    These must count as merged, or their changes would conflict with the copies. So must Tessera's own merges
-    of them. Otherwise git finds two merge bases, which conflict with each other in the same way.
-    """
-    parts = [commit for commit in work.includes if commit in replaced and git.resolve(commit)]
-    if not parts:
-        return []
-    log = ("log", "-z", "--reverse", "--topo-order", "--format=%H %P%n%s")
-    unlanded: set[str] = set()
-    for entry in git.fields(*log, work.commit, "--not", tip, *parts, "--"):
-        ids, _, subject = entry.partition("\n")
-        commit, *parents = ids.split()
-        if len(parents) > 1 and subject.startswith(MERGE_SUBJECT) and unlanded.isdisjoint(parents):
-            parts.append(commit)
-        else:
-            unlanded.add(commit)
-    return git.text("merge-base", "--independent", *parts).split()
-
-
 def merge(
-    repository: Repository, worktree: Worktree, base: str, works: Sequence[Work], rejected: str | None
+    repository: Repository, worktree: Worktree, base: str, works: Sequence[Work], rejected: Work | None
 ) -> Merged:
     """Merge each of `works` until one conflicts.
 
-    The changes of the commit `rejected` are then applied without its history, so that whatever got it
+    The changes of the `rejected` work are then applied without its history, so that whatever got it
     rejected, such as a secret, does not land as part of an old commit.
     """
     git, merged = worktree.git, Merged()
-    bases = {commit for work in works for commit in work.bases}
+    bases = {commit for work in (*works, rejected) if work for commit in work.bases}
     merged.other_bases = sorted(commit for commit in bases if not git.is_ancestor(commit, base))
-    merged.includes = list(
-        dict.fromkeys(commit for work in works for commit in (*work.includes, work.commit))
-    )
+    includes = [commit for work in works for commit in (*work.includes, work.commit)]
+    merged.includes = list(dict.fromkeys([*(rejected.includes if rejected else ()), *includes]))
     remaining = list(works)
     conflicts: list[str] = []
+    has_squashed = False
     while remaining and not conflicts:
         work = remaining.pop(0)
-        replaced = provenance.replacements(git, base, *work.bases) if work.includes else {}
-        for commit in landed_parts(git, work, base, replaced):
-            worktree.merge(commit, "--no-ff", "--strategy=ours")
-            worktree.commit(f"{MERGE_SUBJECT} {commit[:12]}, which has landed", sign=repository.signs)
+        parts = provenance.squashed_parts(git, work.commit, work.includes, base, *work.bases)
+        _mark_as_merged(repository, worktree, parts)
+        has_squashed |= bool(parts)
         if not (conflicts := worktree.merge(work.commit, "--ff")):
-            worktree.commit(f"{MERGE_SUBJECT} {work.branch}", sign=repository.signs)
-    if rejected and repository.clone.import_commit(rejected):
+            _commit_merge(repository, worktree, work.branch, has_squashed=has_squashed)
+    if rejected and repository.clone.import_commit(rejected.commit):
         if conflicts:
             merged.situation.append(
-                f"The last attempt was rejected. Take its files with `git checkout {rejected[:12]} -- FILE`"
-                " and fix them, but do not merge that commit."
+                "The last attempt was rejected. Take its files with"
+                f" `git checkout {rejected.commit[:12]} -- FILE` and fix them, but do not merge that commit."
             )
         else:
-            conflicts = worktree.merge(rejected, "--squash", "--ff")
+            parts = provenance.squashed_parts(git, rejected.commit, rejected.includes, base)
+            _mark_as_merged(repository, worktree, parts)
+            conflicts = worktree.merge(rejected.commit, "--squash", "--ff")
             (worktree.git_dir / "SQUASH_MSG").unlink(missing_ok=True)
             merged.situation.append(
                 "Your worktree has the changes of the last attempt. Fix what was rejected."
@@ -115,7 +96,8 @@ def merge(
     if conflicts:
         merged.situation.append(
             "A merge in your worktree has conflicts. Resolve them first, keeping the intent of both sides,"
-            " and remove the conflict markers (<<<<<<<, =======, >>>>>>>) in:\n" + bullets(conflicts)
+            " and remove the conflict markers (<<<<<<<, =======, >>>>>>>) in:\n"
+            + bullets(map(visible, conflicts))
         )
     if remaining:
         merged.situation.append(
@@ -123,3 +105,17 @@ def merge(
             + bullets(work.commit for work in remaining)
         )
     return merged
+
+
+def _mark_as_merged(repository: Repository, worktree: Worktree, commits: Sequence[str]) -> None:
+    """Merge commits without taking their changes, which the worktree already has."""
+    for commit in commits:
+        worktree.merge(commit, "--no-ff", "--strategy=ours")
+        _commit_merge(repository, worktree, commit[:12] + provenance.LANDED_SUFFIX, has_squashed=True)
+
+
+def _commit_merge(repository: Repository, worktree: Worktree, what: str, *, has_squashed: bool) -> None:
+    message = f"{MERGE_SUBJECT} {what}"
+    if has_squashed:  # git cannot repeat this merge by itself, so later merges need it as their base
+        message = provenance.automatic_merge_message(message, worktree.git.text("write-tree"))
+    worktree.commit(message, sign=repository.signs)

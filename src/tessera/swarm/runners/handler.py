@@ -11,36 +11,31 @@ from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-import msgspec
-
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
-from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.git.worktrees import TaskBranch, name_of
 from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.runners import checkpoint, commit_check, earlier_work, results, task_prompt
+from tessera.swarm.runners import checkpoint, commit_check, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
+from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.fallback import Chooser
 from tessera.swarm.runners.permissions import ANSWER_SCHEMA, REFUSE, Request
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import is_limit, limited_until
-from tessera.swarm.runners.work import Work, title_of
+from tessera.swarm.runners.work import title_of
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Failed, Park, Release, Stopped
-from tessera.worker.command_handler import lease_environment
 
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
 PROGRESS_CHARS_MAX: Final = 200
-SETUP_RETRY_SECONDS: Final = 10.0
 
 
 class ProgramError(Exception):
@@ -74,6 +69,9 @@ class TaskHandler(ABC):
         self._chooser = Chooser(settings.limits, settings.spec.resumes, settings.say)
         self._repository = settings.repository
         self._workspaces = settings.workspaces
+        self._attempts = Attempts(
+            settings.repository, settings.workspaces, settings.say, self.continues_work, self._shared_worktree
+        )
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """Work on a task and return its output, or an outcome that parks or releases it."""
@@ -129,9 +127,11 @@ class TaskHandler(ABC):
     async def _attempt(self, lease: Lease, context: Context) -> Any:
         previous = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
         news = [] if previous is None else previous.take_answers(lease)
-        if previous is not None and await asyncio.to_thread(self._is_finished, previous, lease):
+        if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):
             return await asyncio.to_thread(self._output, context, previous)
-        kept = await asyncio.to_thread(self._resumable_worktree, previous, lease, news) if previous else None
+        kept = None
+        if previous is not None and self._may_continue(previous):
+            kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
         choose = partial(self._chooser.choose, context, title=_title(context))
         if previous is not None and kept is not None:
             saved, worktree = previous, kept
@@ -139,12 +139,12 @@ class TaskHandler(ABC):
                 return Release()
             saved.awaits_fallback = False
         elif choice := await asyncio.to_thread(choose, None):
-            saved, worktree, news = await asyncio.to_thread(self._begin, context, previous, choice)
+            saved, worktree, news = await asyncio.to_thread(self._attempts.begin, context, previous, choice)
         else:
             return Release()  # the last account was paused while this worker was claiming
         is_resumed, keep = kept is not None, False
         try:
-            news += await asyncio.to_thread(self._prepare, context, saved, worktree, is_resumed)
+            news += await asyncio.to_thread(self._attempts.prepare, context, saved, worktree, is_resumed)
             if is_resumed and saved.session:
                 prompt = task_prompt.resumed(lease, news)
             else:
@@ -160,8 +160,13 @@ class TaskHandler(ABC):
         finally:
             if not keep or self._shared_worktree() is not None:
                 await asyncio.to_thread(
-                    self._leave, worktree, saved.worktree, f"Unfinished: {_title(context)}"
+                    self._attempts.leave, worktree, saved.worktree, f"Unfinished: {_title(context)}"
                 )
+
+    def _may_continue(self, saved: Checkpoint) -> bool:
+        """Return True if this handler can continue an attempt in that attempt's own worktree."""
+        takes_over = saved.awaits_fallback and self._shared_worktree() is None
+        return saved.answer is not None or takes_over or self._can_resume(saved)
 
     async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
         if saved.answer is not None:
@@ -181,136 +186,6 @@ class TaskHandler(ABC):
         if is_limit(reply):
             return await asyncio.to_thread(self._pause_or_fail, context, saved, reply)
         return await asyncio.to_thread(self._finish, context, saved, worktree, reply)
-
-    # Before the agent runs
-
-    def _is_finished(self, saved: Checkpoint, lease: Lease) -> bool:
-        """Return True if the previous lease ended after the final commit, and that commit is available."""
-        if saved.finished is None or saved.failures != lease.failures:
-            return False
-        self._remove_worktrees(lease.task_id)
-        return self._repository.obtain(saved.finished.commit)
-
-    def _resumable_worktree(self, saved: Checkpoint, lease: Lease, news: list[str]) -> Worktree | None:
-        """Return the worktree in which the attempt continues, or None if a new attempt must begin."""
-        is_same_attempt = (saved.failures, saved.children) == (lease.failures, len(lease.children))
-        takes_over = saved.awaits_fallback and self._shared_worktree() is None
-        if not is_same_attempt or not (saved.answer is not None or takes_over or self._can_resume(saved)):
-            return None
-        worktree = self._repository.worktrees.find(Path(saved.worktree.path).name)
-        if (
-            worktree is None
-            or worktree.is_empty()
-            or self._repository.worktrees.task_of(worktree) != lease.task_id
-        ):
-            return None
-        worktree.repair_link()
-        if saved.worktree.path != str(worktree.path):
-            saved.worktree = msgspec.structs.replace(saved.worktree, path=str(worktree.path))
-            news.append(f"Your worktree has moved to {worktree.path}. Work only there from now on.")
-        return worktree
-
-    def _begin(
-        self, context: Context, previous: Checkpoint | None, choice: Choice
-    ) -> tuple[Checkpoint, Worktree, list[str]]:
-        """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt."""
-        lease, repository = context.lease, self._repository
-        try:
-            base = repository.starting_point()
-        except GitError as error:
-            raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
-        works = earlier_work.needed_by(lease, repository, base)
-        try:
-            self._remove_worktrees(lease.task_id)
-            earlier = repository.branches.of_task(name_of(lease.task_id))
-            repository.clone.refresh()
-            worktree, place = repository.worktrees.begin(
-                lease.task_id, lease.attempts, base, self._shared_worktree()
-            )
-        except (GitError, OSError) as error:
-            raise Blocked(
-                Kind.SETUP, repository.explain_worktree_error(error), SETUP_RETRY_SECONDS
-            ) from error
-        interrupted = self._interrupted_work(context, previous, earlier)
-        rejected = previous.rejected if previous is not None and interrupted is None else None
-        merged = earlier_work.merge(
-            repository, worktree, base, [*filter(None, [interrupted]), *works], rejected
-        )
-        situation = merged.situation
-        if interrupted is not None:
-            situation.append(task_prompt.unfinished_work(place))
-        elif earlier and lease.failures and not rejected:
-            branch = next(reversed(earlier))
-            situation.append(f"An earlier attempt failed. Its work is on the branch {branch}.")
-        if lease.failures and (error_text := context.store.task(lease.task_id).last_error):
-            situation.append(task_prompt.quoted("The last attempt failed with:", error_text))
-        saved = Checkpoint(
-            program=choice.name,
-            session="",
-            worktree=place,
-            failures=lease.failures,
-            parks=lease.parks,
-            children=len(lease.children),
-            decided={} if previous is None else previous.decided,
-            other_bases=merged.other_bases,
-            includes=[
-                commit for commit in merged.includes if not interrupted or commit != interrupted.commit
-            ],
-        )
-        saved.use(choice)
-        saved.save(context)
-        return saved, worktree, situation
-
-    def _interrupted_work(
-        self, context: Context, previous: Checkpoint | None, earlier: Mapping[str, str]
-    ) -> Work | None:
-        """Return the work of this task's last attempt if that was interrupted rather than failed."""
-        if not self.continues_work or not earlier:
-            return None
-        if previous is not None:
-            branch = previous.worktree.branch
-            if previous.failures != context.lease.failures or branch not in earlier:
-                return None
-            base, others = previous.worktree.base, tuple(previous.other_bases)
-            work = Work(branch, earlier[branch], base, others, tuple(previous.includes))
-        elif context.handover.checkpoint is not None and not context.lease.failures:
-            work = Work(*list(earlier.items())[-1])  # the agent replaced the checkpoint with its own
-        else:
-            return None
-        return work if self._repository.clone.import_commit(work.commit) else None
-
-    def _prepare(
-        self, context: Context, saved: Checkpoint, worktree: Worktree, is_resumed: bool
-    ) -> list[str]:
-        """Prepare the workspace, and return notes for the prompt.
-
-        If setup fails on the plain target, the task is blocked. If it fails with the task's earlier work,
-        that work may be the cause, so the agent is told.
-        """
-        has_work = is_resumed or worktree.head() != saved.worktree.base or bool(worktree.staged_files())
-        if self._settings.spec.workspace.setup:
-            context.progress("preparing the workspace")
-        context.shows_life(lambda: True)  # setup has its own time limit
-        try:
-            self._workspaces.prepare(
-                worktree,
-                env=lease_environment(context.lease),
-                should_stop=lambda: context.lost or context.stopping,
-                again=self._shared_worktree() is not None,
-            )
-        except SetupFailed as failure:
-            if not has_work:
-                raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
-            return [
-                task_prompt.quoted(
-                    "Your worktree's setup failed, perhaps because of its changes:", str(failure)
-                )
-            ]
-        finally:
-            context.shows_life(lambda: False)
-        if saved.answer is None:
-            blockers.resolve(context)
-        return []
 
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
         return task_prompt.first(
@@ -359,22 +234,6 @@ class TaskHandler(ABC):
 
     def _output(self, context: Context, saved: Checkpoint) -> dict[str, Any]:
         return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
-
-    def _leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:
-        """Save what is left in a worktree and leave it. Delete its branch if that has no commits."""
-        try:
-            if self._shared_worktree() is None:
-                self._workspaces.remove(worktree, message)
-            else:
-                self._repository.worktrees.detach(worktree, message)
-            self._repository.branches.delete(place.branch, if_part_of=place.base)
-        except (GitError, GitKilled, OSError) as error:  # this must not replace the task's outcome
-            self._settings.say(f"warning: kept the worktree {worktree.path}: {error}")
-
-    def _remove_worktrees(self, task_id: str) -> None:
-        """Save and remove the worktrees of a task's earlier attempts."""
-        for worktree in self._repository.worktrees.of_task(task_id):
-            self._workspaces.remove(worktree, f"Unfinished work on {task_id}")
 
 
 def _title(context: Context) -> str:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
 
+from tessera.core.limits import CHECKPOINT_BYTES_MAX
+from tessera.core.safe_text import visible
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git.command import GitError
@@ -20,7 +23,13 @@ from tessera.swarm.runners.finishing import commit_work
 from tessera.swarm.runners.work import Work, fitted, output_for, shortened_answer, split_brief, title_of
 from tessera.worker import Context, Failed
 
-SAVED_TEXT_BYTES_MAX: Final = 20_000  # for the answer and for the message; a checkpoint has 64 KiB
+CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds
+_IGNORED: Final = "tessera-ignored-at-start"  # in a worktree's git directory
+
+
+def record_ignored_files(worktree: Worktree) -> None:
+    """Record the ignored files that preparing a worktree has created, so they are not taken for work."""
+    (worktree.git_dir / _IGNORED).write_bytes(os.fsencode("\0".join(worktree.ignored_files())))
 
 
 def finish(
@@ -47,7 +56,9 @@ def finish(
         ("Model", saved.model),
     ]
     message = commit_message.compose(title, answer, returned.summary if returned else "", trailers)
-    place, saved.answer = saved.worktree, fitted(answer, SAVED_TEXT_BYTES_MAX)
+    saved.answer = None
+    room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
+    place, saved.answer = saved.worktree, fitted(answer, room)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
     try:
         message = commit_work(repository, worktree, saved, context, message, run, say)
@@ -67,9 +78,10 @@ def finish(
     blockers.resolve(context)
     if commit != place.base:
         _share(repository, commit, title, say)
-    elif ignored := worktree.ignored_files():
-        say(f"{title}: nothing to land. The worktree has only files that git ignores, such as {ignored[0]}")
-    saved.finished = Finished(saved.answer, commit, fitted(message, SAVED_TEXT_BYTES_MAX))
+    elif ignored := _new_ignored_files(worktree):
+        example = visible(ignored[0])
+        say(f"{title}: nothing to land. The worktree has only files that git ignores, such as {example}")
+    saved.finished = Finished(saved.answer, commit, fitted(message, room))
     saved.answer = None
     saved.save(context)
     saved.finished = Finished(shortened_answer(answer), commit, message)
@@ -91,6 +103,12 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
         locks = commit_check.alone_of(store, lease.task_id)
         landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
     return output_for(git, work, finished.answer)
+
+
+def _new_ignored_files(worktree: Worktree) -> list[str]:
+    record = worktree.git_dir / _IGNORED
+    known = set(os.fsdecode(record.read_bytes()).split("\0")) if record.exists() else set()
+    return [name for name in worktree.ignored_files() if name not in known]
 
 
 def _share(repository: Repository, commit: str, title: str, say: Callable[[str], object]) -> None:

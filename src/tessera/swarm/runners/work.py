@@ -8,6 +8,9 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from tessera.core.errors import Forbidden, ScopeDenied
+from tessera.library import Tessera
+from tessera.queue.models import Outcome
 from tessera.swarm.git.command import Git
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
@@ -43,6 +46,21 @@ class Returned(Work, frozen=True, omit_defaults=True):
     times: int = 0  # how often the work has been sent back
     task: str = ""  # the id of the user's original task
     summary: str = ""  # the agent's first summary of the work
+
+
+def output_of(store: Tessera, task: Outcome) -> Any:
+    """Return the output of a dependency or subtask. Read it from the store if it did not fit in the lease."""
+    if task.output is not None or task.output_sha256 is None:
+        return task.output
+    try:
+        return stored_output(store, task.task_id)
+    except (Forbidden, ScopeDenied):  # the task is in a queue that this key does not work on
+        return None
+
+
+def stored_output(store: Tessera, task_id: str) -> Any:
+    """Return a task's output, or None if the task is not done."""
+    return next((result.output for result in store.results(task_id) if result.ok), None)
 
 
 def work_in(output: Any) -> Work | None:

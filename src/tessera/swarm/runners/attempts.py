@@ -1,0 +1,213 @@
+"""Start, resume and leave the attempts at a task. Each attempt has a branch, a worktree and a checkpoint."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core.errors import NotFound
+from tessera.queue.models import Lease, TaskView
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import TaskBranch, name_of
+from tessera.swarm.runners import earlier_work, results, task_prompt
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.choices import Choice
+from tessera.swarm.runners.work import Work, split_brief
+from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.worker import Context
+from tessera.worker.command_handler import lease_environment
+
+SETUP_RETRY_SECONDS: Final = 10.0
+ALREADY_LANDED: Final = "This work has landed as part of another task."
+
+
+@dataclass(frozen=True)
+class Attempts:
+    """The git side of one handler's attempts. All methods block."""
+
+    repository: Repository
+    workspaces: Workspaces
+    say: Callable[[str], object]
+    continues_work: bool  # the agent can continue from the files of an interrupted attempt
+    shared_worktree: Callable[[], Worktree | None]  # the worktree that all tasks use, if there is one
+
+    def is_finished(self, saved: Checkpoint, lease: Lease) -> bool:
+        """Return True if the previous lease ended after the final commit, and that commit is available."""
+        if saved.finished is None or saved.failures != lease.failures:
+            return False
+        self._remove_worktrees(lease.task_id)
+        return self.repository.obtain(saved.finished.commit)
+
+    def resume(self, saved: Checkpoint, lease: Lease, news: list[str]) -> Worktree | None:
+        """Return the worktree in which the checkpoint's attempt continues, or None if a new one must begin.
+
+        Notes for the prompt are appended to `news`.
+        """
+        worktrees = self.repository.worktrees
+        if (saved.failures, saved.children) != (lease.failures, len(lease.children)):
+            return None
+        worktree = worktrees.find(Path(saved.worktree.path).name)
+        if worktree is None or worktree.is_empty() or worktrees.task_of(worktree) != lease.task_id:
+            return None
+        worktree.repair_link()
+        if saved.worktree.path != str(worktree.path):
+            saved.worktree = msgspec.structs.replace(saved.worktree, path=str(worktree.path))
+            news.append(f"Your worktree has moved to {worktree.path}. Work only there from now on.")
+        return worktree
+
+    def begin(
+        self, context: Context, previous: Checkpoint | None, choice: Choice
+    ) -> tuple[Checkpoint, Worktree, list[str]]:
+        """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt."""
+        lease, repository = context.lease, self.repository
+        try:
+            base = repository.starting_point()
+        except GitError as error:
+            raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
+        works = earlier_work.needed_by(context, repository, base)
+        last = _task_of_last_attempt(context, previous)
+        try:
+            for task_id in {last.task_id, lease.task_id}:
+                self._remove_worktrees(task_id)
+            earlier = repository.branches.of_task(name_of(last.task_id))
+            repository.clone.refresh()
+            worktree, place = repository.worktrees.begin(
+                lease.task_id, lease.attempts, base, self.shared_worktree()
+            )
+        except (GitError, OSError) as error:
+            message = repository.explain_worktree_error(error)
+            raise Blocked(Kind.SETUP, message, SETUP_RETRY_SECONDS) from error
+        interrupted = self._interrupted_work(context, previous, last, earlier)
+        rejected = None if interrupted else _rejected_work(previous, last)
+        merged = earlier_work.merge(
+            repository, worktree, base, [*filter(None, [interrupted]), *works], rejected
+        )
+        saved = Checkpoint(
+            program=choice.name,
+            session="",
+            worktree=place,
+            failures=lease.failures,
+            parks=lease.parks,
+            children=len(lease.children),
+            decided={} if previous is None else previous.decided,
+            other_bases=merged.other_bases,
+            includes=[
+                commit for commit in merged.includes if not interrupted or commit != interrupted.commit
+            ],
+            rejected=rejected.commit if rejected else None,
+        )
+        saved.use(choice)
+        situation, returned = merged.situation, split_brief(lease.brief)[1]
+        if interrupted is not None:
+            has_all_work = previous and previous.children == saved.children and not situation
+            if previous and previous.answer is not None and has_all_work and worktree.head() != base:
+                saved.answer, saved.program, saved.model = previous.answer, previous.program, previous.model
+            situation.append(task_prompt.unfinished_work(place))
+        elif returned is not None and returned not in works and not rejected:
+            saved.answer = ALREADY_LANDED
+        elif earlier and last.failures and not rejected:
+            branch = next(reversed(earlier))
+            situation.append(f"An earlier attempt failed. Its work is on the branch {branch}.")
+        if last.failures and last.last_error:
+            situation.append(task_prompt.quoted("The last attempt failed with:", last.last_error))
+        saved.save(context)
+        return saved, worktree, situation
+
+    def prepare(self, context: Context, saved: Checkpoint, worktree: Worktree, is_resumed: bool) -> list[str]:
+        """Prepare the workspace, and return notes for the prompt.
+
+        If setup fails on the plain target, the task is blocked. If it fails with the task's earlier work,
+        that work may be the cause, so the agent is told.
+        """
+        has_work = is_resumed or worktree.head() != saved.worktree.base or bool(worktree.staged_files())
+        notes = []
+        if self.workspaces.settings.setup:
+            context.progress("preparing the workspace")
+        context.shows_life(lambda: True)  # setup has its own time limit
+        try:
+            self.workspaces.prepare(
+                worktree,
+                env=lease_environment(context.lease),
+                should_stop=lambda: context.lost or context.stopping,
+                again=self.shared_worktree() is not None,
+            )
+        except SetupFailed as failure:
+            if not has_work:
+                raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
+            introduction = "Your worktree's setup failed, perhaps because of its changes:"
+            notes.append(task_prompt.quoted(introduction, str(failure)))
+        finally:
+            context.shows_life(lambda: False)
+        if not is_resumed:
+            results.record_ignored_files(worktree)
+        if saved.answer is None:
+            blockers.resolve(context)
+        return notes
+
+    def leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:
+        """Save what is left in a worktree and leave it. Delete its branch if that has no commits."""
+        try:
+            if self.shared_worktree() is None:
+                self.workspaces.remove(worktree, message)
+            else:
+                self.repository.worktrees.detach(worktree, message)
+            self.repository.branches.delete(place.branch, if_part_of=place.base)
+        except (GitError, GitKilled, OSError) as error:  # this must not replace the task's outcome
+            self.say(f"warning: kept the worktree {worktree.path}: {error}")
+
+    def _interrupted_work(
+        self, context: Context, previous: Checkpoint | None, last: TaskView, earlier: Mapping[str, str]
+    ) -> Work | None:
+        """Return the work of the last attempt if that was interrupted rather than failed."""
+        is_complete = previous is not None and previous.answer is not None
+        if not (self.continues_work or is_complete) or not earlier:
+            return None
+        if previous is not None:
+            branch = previous.worktree.branch
+            if previous.failures != last.failures or branch not in earlier:
+                return None
+            work = _work_of(previous, earlier[branch])
+        elif context.handover.checkpoint is not None and not last.failures:
+            work = Work(*list(earlier.items())[-1])  # the agent replaced the checkpoint with its own
+        else:
+            return None
+        return work if self.repository.clone.import_commit(work.commit) else None
+
+    def _remove_worktrees(self, task_id: str) -> None:
+        """Save and remove the worktrees of a task's earlier attempts."""
+        for worktree in self.repository.worktrees.of_task(task_id):
+            self.workspaces.remove(worktree, f"Unfinished work on {task_id}")
+
+
+def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:
+    """Return the task that wrote the checkpoint. A requeued task inherits it under a new id."""
+    task = writer = context.store.task(context.lease.task_id)
+    with suppress(NotFound):  # deleted after its retention period
+        while previous is not None and f"/{name_of(writer.task_id)}/" not in previous.worktree.branch:
+            if writer.requeued_from is None:
+                return task
+            writer = context.store.task(writer.requeued_from)
+        return writer
+    return task
+
+
+def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
+    """Return the work that was rejected, unless a later attempt has failed to fix it."""
+    if previous is None or previous.rejected is None:
+        return None
+    is_current = previous.answer is not None or previous.failures == last.failures
+    return _work_of(previous, previous.rejected) if is_current else None
+
+
+def _work_of(saved: Checkpoint, commit: str) -> Work:
+    place = saved.worktree
+    return Work(place.branch, commit, place.base, tuple(saved.other_bases), tuple(saved.includes))

@@ -1,0 +1,252 @@
+"""Features that must work together: requeues, dependencies, squashing, blockers and crashes."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+
+import pytest
+
+from tessera.core.limits import SECOND_US
+from tessera.core.timestamps import instant_us
+from tessera.swarm import blockers
+from tessera.swarm.config import Agents, Workspace
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import tasks
+from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.work import Returned
+from tests.swarm.in_process import worker_for
+from tests.swarm.landings import LANDINGS, QUEUE, finish, land, outcome
+from tests.swarm.project import AGENT, Project
+
+NOT_UTF8 = os.fsdecode(b"caf\xe9")
+
+
+def add(project: Project, task_id: str, *depends_on: str) -> None:
+    project.store.enqueue(queue=QUEUE, kind="code", brief={}, task_id=task_id, depends_on=list(depends_on))
+
+
+def work(project: Project, command: str | None = None, setup: str | None = None) -> str:
+    """Run a command, or else the scripted agent, for one lease without delay. Return the messages."""
+    store, messages = project.store, list[str]()
+    ready = [task.task_id for task in store.find_tasks(queue=QUEUE, state="ready").tasks]
+    if delayed := [task_id for task_id in ready if store.task(task_id).not_before]:
+        store.edit_tasks(delayed, delay_seconds=0)
+    agents = Agents(command=command) if command else Agents(program=AGENT)
+    with worker_for(project, agents, messages, lands=True, workspace=Workspace(setup=setup)) as worker:
+        assert worker.run_once()
+    return "\n".join(messages)
+
+
+def requeue(project: Project, task_id: str) -> str:
+    return project.store.requeue_tasks([task_id]).requeued[task_id]
+
+
+def hook(project: Project, script: str) -> Path:
+    return project.write(".git/hooks/pre-commit", f"#!/bin/sh\n{script}", executable=True)
+
+
+def test_a_dependency_whose_output_does_not_fit_in_the_lease_is_merged(project: Project) -> None:
+    store, names = project.store, [f"d{number}" for number in range(6)]
+    finish(project, {name: {name: "text"} for name in names})
+    for name in names:
+        add(project, f"large-{name}")
+        lease = store.claim(QUEUE, "agent")
+        output = project.outputs(name)[0] | {"diff": "x" * 900_000}
+        store.submit(lease.task_id, lease.fencing_token, output, lease.task_id)
+    add(project, "last", *(f"large-{name}" for name in names))
+
+    work(project, "touch last")
+
+    assert project.outputs("last")[0]["files"] == [*names, "last"]
+
+
+def test_a_chain_of_changes_to_one_file_is_squashed_without_conflicts(project: Project) -> None:
+    """`c` starts when `a` has landed, and on top of `b`, which still has the original commit of `a`."""
+    add(project, "a")
+    add(project, "b", "a")
+    add(project, "c", "b")
+    work(project, "echo a >> log")
+    work(project, "echo b >> log")
+    project.store.cancel("land:b", "later")
+    land(project, strategy="squash")
+    work(project, "echo c >> log")
+    project.store.cancel("land:c", "later")
+
+    for name in ("land:b", "land:c"):
+        requeue(project, name)
+        assert "sent back" not in land(project, strategy="squash")
+
+    assert project.git("show", "main:log").split() == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("answer", ["allow", "refuse"])
+def test_work_whose_landing_was_cancelled_needs_approval_to_land_with_a_dependent(
+    project: Project, answer: str
+) -> None:
+    finish(project, {"a": {"a": "unwanted"}})
+    add(project, "b", "a")
+    add(project, "c", "b")
+    work(project, "touch b")
+    work(project, "touch c")
+    project.store.cancel("land:a", "not wanted")
+
+    land(project)
+
+    questions = project.store.questions(queue=LANDINGS, open=True).questions
+    assert sorted(question.task_id for question in questions) == ["land:b", "land:c"]
+    assert project.files() == ["README"]
+    for question in questions:
+        project.store.answer(question.question_id, answer)
+    land(project)
+    assert project.files() == (["README", "a", "b", "c"] if answer == "allow" else ["README"])
+
+
+def test_work_that_was_sent_back_before_a_crash_does_not_also_land(project: Project) -> None:
+    finish(project, {"a": {"a": "text"}})
+    output = project.outputs("a")[0]
+    returned = Returned(output["branch"], output["commit"], why="It fails.", times=1, task="a")
+    tasks.send_back(project.store, project.store.task("a"), returned, "Do a", [])
+
+    land(project)
+
+    assert outcome(project, "a")["sent_back_as"] == "again1:a"
+    assert project.files() == ["README"]
+
+
+def test_work_that_was_sent_back_and_landed_with_a_dependent_is_not_done_again(project: Project) -> None:
+    finish(project, {"a": {"log": "a"}})
+    add(project, "b", "a")
+    work(project, "touch b")
+    project.store.cancel("land:b", "later")
+    land(project, check="test -f b || ! test -f log")
+    requeue(project, "land:b")
+    land(project, strategy="squash")
+
+    work(project, "echo a >> log")
+
+    assert project.outputs("again1:a")[0]["branch"] is None
+
+
+def test_a_task_with_a_long_id_is_sent_back_and_requeued(project: Project, tmp_path: Path) -> None:
+    store, check = project.store, "! test -f a || test -f c"
+    store.enqueue(queue=QUEUE, kind="code", brief={"text": "Add a file."}, task_id="x" * 128)
+    work(project, "touch a")
+    land(project, check=check)
+    (again,) = store.find_tasks(queue=QUEUE, state="ready").tasks
+    store.cancel(again.task_id, "later")
+    requeue(project, again.task_id)
+    work(project, "touch b")
+    land(project, check=check)
+
+    work(project, f"cat > {tmp_path}/prompt; touch c")
+    land(project, check=check)
+
+    assert "Add a file." in (tmp_path / "prompt").read_text()
+    assert project.files() == ["README", "a", "b", "c"]
+    assert project.branches() == ["main"]
+
+
+def test_a_requeued_task_continues_the_work_that_was_cancelled(project: Project) -> None:
+    project.task("a", "write early.txt text", "run touch late.txt")
+    work(project)
+    assert project.store.task("a").state == "waiting"
+    project.store.cancel("a", "later")
+    successor = requeue(project, "a")
+
+    work(project)
+
+    assert project.worktrees() == [f"{successor}+1"]
+    assert "early.txt" in project.files(project.branches()[-1])
+    assert "early.txt" in project.git("-C", str(project.worktree_path(f"{successor}+1")), "ls-files")
+
+
+def test_rejected_work_survives_an_interruption_and_the_squash_of_its_dependency(project: Project) -> None:
+    finish(project, {"a": {"log": "a"}})
+    add(project, "b", "a")
+    hook(project, "! test -f secret")
+    work(project, "echo b >> log; touch secret")
+    land(project, strategy="squash")
+    work(project, f'{shlex.join(TESSERA)} release "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN"')
+    assert (project.store.task("b").state, project.store.task("b").failures) == ("ready", 1)
+
+    work(project, "rm secret")
+    land(project, strategy="squash")
+
+    assert project.git("show", "main:log").split() == ["a", "b"]
+
+
+def test_a_finished_agent_is_not_run_again_when_its_worktree_is_gone(project: Project) -> None:
+    add(project, "a")
+    broken = hook(project, "exit 1")
+    assert "blocked" in work(project, "echo once >> log")
+    repository = Repository(project.path)
+    repository.worktrees.remove(*repository.worktrees.all(), "Unfinished", lambda: None)
+    broken.unlink()
+
+    work(project, "echo twice >> log")
+    land(project)
+
+    assert project.git("show", "main:log") == "once"
+
+
+def test_a_task_that_is_still_blocked_always_has_an_open_question(project: Project) -> None:
+    """Otherwise `up --drain` would wait for it forever."""
+    add(project, "a")
+    for _ in range(2):
+        work(project, "true", setup="false")
+        (question,) = blockers.open_questions(project.store, QUEUE)
+        project.store.answer(question.question_id, "I think that it works now.")
+    assert (project.branches(), project.worktrees()) == (["main"], [])
+
+
+def test_a_task_that_stays_blocked_is_retried_less_often(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(blockers, "BACKOFF_SHARE", 1e9)
+    monkeypatch.setattr(blockers, "BACKOFF_SECONDS_MAX", 1_000)
+    add(project, "a")
+
+    messages = [work(project, "true", setup="false") for _ in range(2)]
+
+    assert ["blocked" in message for message in messages] == [True, False]
+    task = project.store.task("a")
+    assert instant_us(task.not_before) - instant_us(task.updated_at) == 1_000 * SECOND_US
+
+
+def test_a_long_answer_fits_in_a_checkpoint_that_is_nearly_full(project: Project) -> None:
+    add(project, "a")
+    work(project, "true", setup="false")
+    project.store.edit_tasks(["a"], delay_seconds=0)
+    lease = project.store.claim(QUEUE, "agent")
+    saved = project.store.handover("a").checkpoint | {"decided": {"x" * 50_000: "allow"}}
+    project.store.heartbeat("a", lease.fencing_token, checkpoint=saved)
+    project.store.release("a", lease.fencing_token)
+
+    work(project, "touch a; seq 10000")
+
+    assert project.outputs("a")[0]["answer"].split()[-1] == "10000"
+
+
+def test_file_names_that_are_not_utf8_can_be_reported(project: Project, tmp_path: Path) -> None:
+    add(project, "a")
+    add(project, "b", "a")
+    work(project, "echo a > $(printf 'caf\\351')")
+    project.write(NOT_UTF8, "the user's")
+    assert "cannot land yet" in land(project)
+    project.commit(NOT_UTF8, "the user's")
+
+    work(project, f"cat > {tmp_path}/prompt")
+
+    assert "- caf" in (tmp_path / "prompt").read_text()
+    assert "conflict markers are left in caf" in project.outputs("b")[0]
+
+
+def test_files_that_setup_generated_are_not_reported_as_the_agents(project: Project) -> None:
+    project.commit(".gitignore", "built\nwritten")
+    add(project, "a")
+    add(project, "b")
+
+    assert "git ignores" not in work(project, "true", setup="touch built generated")
+    assert "git ignores, such as written" in work(project, "touch written", setup="touch built generated")
