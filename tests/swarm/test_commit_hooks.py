@@ -192,7 +192,7 @@ def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project, swarm
     project.write(".git/hooks/pre-commit", kill, executable=True)
     project.task("a")
     agent = ("sh", "-c", "echo $TESSERA_FENCING_TOKEN > token")
-    with project.start("work", "fixes", "--once", "--worktree", "--", *agent) as worker:
+    with project.start("work", "fixes", "--worker", "w", "--once", "--worktree", "--", *agent) as worker:
         Path(project.env["SCRIPTED_SESSIONS"], "worker").write_text(str(worker.pid))
         assert worker.wait(120) == -signal.SIGKILL
     project.store.release("a", int((project.worktree_path("a+1") / "token").read_text()))
