@@ -23,6 +23,7 @@ LONG_ONES = (
     "system/agents/test_costs.py",
     "swarm/test_kills.py",
     "swarm/test_up.py",
+    "swarm/test_project_shapes.py",
     "swarm/test_agents.py",
     "swarm/test_landing.py",
     "system/cases/test_wake_terminals.py",
