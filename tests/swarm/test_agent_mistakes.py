@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tests.swarm.project import Project
-from tests.swarm.shell_swarm import Swarm, cases
+from tests.swarm.shell_swarm import Swarm, cases, long_only
 
-COMMIT = "git add --all; git commit -qm"
+COMMIT = "git add --all; git commit --no-verify -qm"  # the check of path locks would start Python
 
 
 @cases("damage", "rm .git", "rm .git; git init -q", "echo 'gitdir: {checkout}/.git' > .git")
@@ -21,6 +21,7 @@ def test_a_damaged_git_link_cannot_reach_the_checkout(project: Project, swarm: S
 
 
 @cases("damage", "find . -mindepth 1 -delete", 'rm -rf "$PWD"')
+@long_only
 def test_a_deleted_worktree_is_not_a_result(project: Project, swarm: Swarm, damage: str) -> None:
     """The attempt fails instead of landing the deletion of every file. Its commits are kept."""
     swarm.task("a", f"echo one > first.txt; {COMMIT} First; {damage}", "echo one > a.txt")
@@ -109,6 +110,7 @@ def test_git_commands_in_a_worktree_do_not_reach_the_user(project: Project, swar
     assert project.git("show", "main:README") == "A project."
 
 
+@long_only
 def test_an_agents_identity_does_not_outlast_its_task(project: Project, swarm: Swarm) -> None:
     """All worktrees share the private clone's config. Later agents also see the user's current branches."""
     project.git("config", "user.name", "Ann")
@@ -153,6 +155,7 @@ def test_commits_that_the_agent_left_behind_are_not_dropped(
     assert project.files("tessera/a/1") == ["README", "a.txt"]
 
 
+@long_only
 def test_the_users_other_branches_do_not_land_by_accident(project: Project, swarm: Swarm) -> None:
     """An agent that ends on one of them would take its commits along."""
     project.git("switch", "--quiet", "--create", "draft")
@@ -194,6 +197,7 @@ def test_changes_that_git_would_overlook_are_committed(project: Project, swarm: 
     assert project.outputs("a")[0]["files"] == ["README", "config/new", "docs/new", "second.txt"]
 
 
+@long_only
 def test_a_nested_repository_fails_the_attempt_and_is_kept(project: Project, swarm: Swarm) -> None:
     """A branch would record only a commit id. The log of a background process never lands either."""
     swarm.task("a", f"git init -q app; cd app; echo one > a.txt; {COMMIT} First", "touch b.txt nohup.out")

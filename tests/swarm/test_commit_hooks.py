@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 from tests.swarm.project import Project
-from tests.swarm.shell_swarm import Swarm, cases
+from tests.swarm.shell_swarm import Swarm, cases, long_only
 
 REJECT_SECRETS = """\
 #!/bin/sh
@@ -40,6 +40,7 @@ def test_a_rejected_secret_never_leaves_the_machine(
 
 
 @cases("strategy", None, "rebase")
+@long_only
 def test_a_secret_in_an_earlier_commit_does_not_land(
     project: Project, swarm: Swarm, origin: Path, strategy: str | None
 ) -> None:
@@ -85,6 +86,7 @@ def test_a_copied_file_cannot_be_committed(project: Project, swarm: Swarm, origi
 
 
 @cases("strategy", "merge", "squash", "rebase")
+@long_only
 def test_the_commit_msg_hook_edits_the_message_that_lands(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:
@@ -114,7 +116,7 @@ def test_the_agent_can_satisfy_a_commit_msg_hook(project: Project, swarm: Swarm,
     assert project.files() == ["README", "a.txt"]
 
 
-@cases("ending", "exit 0", "exit 1", "git add a.txt", always=2)
+@cases("ending", "exit 0", "exit 1", "git add a.txt")
 def test_a_formatters_changes_land(project: Project, swarm: Swarm, ending: str) -> None:
     """lint-staged stages its changes, pre-commit fails the first run, and simple scripts do neither."""
     hook = f"#!/bin/sh\ngrep -q FORMATTED a.txt && exit 0\necho FORMATTED > a.txt\n{ending}"
@@ -127,7 +129,7 @@ def test_a_formatters_changes_land(project: Project, swarm: Swarm, ending: str) 
     assert project.branches() == ["main"]
 
 
-@cases("installed_by", "setup", "user", always=2)
+@cases("installed_by", "setup", "user")
 def test_hooks_in_an_ignored_hooks_path_run(project: Project, swarm: Swarm, installed_by: str) -> None:
     """Husky generates `.husky/_`, which git ignores, and points `core.hooksPath` at it."""
     project.commit(".husky/pre-commit", REJECT_SECRETS)
@@ -148,6 +150,7 @@ def test_hooks_in_an_ignored_hooks_path_run(project: Project, swarm: Swarm, inst
     assert project.files() == [".husky/pre-commit", "README", "settings"]
 
 
+@long_only
 def test_an_agent_cannot_turn_hooks_off(project: Project, swarm: Swarm) -> None:
     """Agents do that to get past a rejection, and all worktrees share the private clone's config."""
     project.write(".git/hooks/pre-commit", REJECT_SECRETS, executable=True)
@@ -202,6 +205,7 @@ def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project, swarm
     assert (swarm.errors("a"), project.outputs("a")[0]["files"]) == ([], ["token"])
 
 
+@long_only
 def test_hooks_can_be_turned_off(project: Project, swarm: Swarm) -> None:
     """With `hooks = false`, Tessera's own commits run none."""
     project.write(".git/hooks/pre-commit", "#!/bin/sh\nexit 1", executable=True)

@@ -7,22 +7,20 @@ from pathlib import Path
 
 from tessera.swarm.runners.programs import TESSERA
 from tests.swarm.project import Project
+from tests.swarm.shell_swarm import Swarm
 
 # Runs in its own mount namespace. The state directory has room for the private clone, but for no worktree.
 SCRIPT = """
 mount -t tmpfs -o size=2m tmpfs "$XDG_STATE_HOME"
-"$@" && exit 9
-echo RESIZED
-mount -o remount,size=32m "$XDG_STATE_HOME"
-"$@"
+exec "$@"
 """
 
 
-def test_tasks_wait_until_the_disk_has_room(project: Project) -> None:
-    """The first `up` explains the problem and fails. The second one lands the work."""
+def test_tasks_wait_until_the_disk_has_room(project: Project, swarm: Swarm) -> None:
+    """`up` explains the problem and fails. The work lands once the small file system is unmounted."""
     project.commit("large.txt", "line\n" * 600_000)
-    project.write_config({"command": "echo one > a.txt"})
-    project.task("a")
+    project.write_config({"command": "true"})
+    swarm.task("a", "echo one > a.txt")
     Path(project.env["XDG_STATE_HOME"]).mkdir()
 
     result = subprocess.run(
@@ -36,7 +34,9 @@ def test_tasks_wait_until_the_disk_has_room(project: Project) -> None:
         check=False,
     )
 
-    assert result.returncode == 0, result.stdout
-    assert "the disk is full" in result.stdout.partition("RESIZED")[0]
+    assert result.returncode == 1, result.stdout
+    assert "the disk is full" in result.stdout
     assert project.store.task("a").failures == 0
+    project.store.edit_tasks(["a"], delay_seconds=0)
+    swarm.drain()
     assert project.files() == ["README", "a.txt", "large.txt"]

@@ -164,7 +164,7 @@ def test_commits_use_the_identity_of_the_checkout(
     for name in IDENTITY.keys() - {"GIT_CONFIG_SYSTEM"}:
         del project.env[name]
     project.env["GIT_CONFIG_GLOBAL"] = str(tmp_path / "global.config")
-    own_commit = "git commit -qm Own --allow-empty" if is_configured else "true"
+    own_commit = "git commit -nqm Own --allow-empty" if is_configured else "true"
     swarm.task("a", f"{own_commit}; {ADD_FILE}")
 
     swarm.drain()

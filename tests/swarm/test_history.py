@@ -6,9 +6,9 @@ import pytest
 
 from tests.swarm.in_process import invoke
 from tests.swarm.project import Project
-from tests.swarm.shell_swarm import Swarm, cases
+from tests.swarm.shell_swarm import Swarm, cases, long_only
 
-COMMIT = "git add --all; git commit -qm"
+COMMIT = "git add --all; git commit --no-verify -qm"  # the check of path locks would start Python
 every_strategy = cases("strategy", "squash", "rebase", "merge")
 
 
@@ -60,6 +60,7 @@ def test_the_message_has_the_title_the_summary_and_trailers(
     assert trailers == ["Task: a", "Agent: sh", "Model: small-1", *source]
 
 
+@long_only
 def test_a_rebase_keeps_the_messages_and_authors_of_the_agents_commits(
     project: Project, swarm: Swarm
 ) -> None:
@@ -120,6 +121,7 @@ def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
 
 
 @every_strategy
+@long_only
 def test_a_dependent_does_not_undo_later_changes(project: Project, swarm: Swarm, strategy: str) -> None:
     """The user deletes one file of a landed task and edits another, before a dependent task starts."""
     swarm.task("a", "echo one > a.txt; echo one > gone.txt")
@@ -153,6 +155,7 @@ def test_work_that_was_sent_back_lands_once(project: Project, swarm: Swarm, stra
 
 
 @every_strategy
+@long_only
 def test_a_change_that_is_already_there_adds_no_empty_commit(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:

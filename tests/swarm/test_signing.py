@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.swarm.project import Project
-from tests.swarm.shell_swarm import Swarm, cases
+from tests.swarm.shell_swarm import Swarm, cases, long_only
 
 REFUSE_UNSIGNED = """\
 #!/bin/sh
@@ -46,7 +46,7 @@ def test_a_remote_that_requires_signatures_accepts_the_work(
     project.write(f"{origin}/hooks/pre-receive", REFUSE_UNSIGNED, executable=True)
     swarm.task("a", "echo a > shared.txt")
     swarm.task(
-        "b", "echo b > shared.txt; git add .; git commit -qm Own --no-gpg-sign", "echo both > shared.txt"
+        "b", "echo b > shared.txt; git add .; git commit -nqm Own --no-gpg-sign", "echo both > shared.txt"
     )
     swarm.task("c", "echo c > c.txt", depends_on=["a"])
 
@@ -57,6 +57,7 @@ def test_a_remote_that_requires_signatures_accepts_the_work(
 
 
 @cases("sign", False, True)
+@long_only
 def test_the_setting_overrides_git_config(project: Project, swarm: Swarm, sign: bool) -> None:
     """`sign` applies whatever `commit.gpgSign` is."""
     project.git("config", "commit.gpgSign", str(not sign))
@@ -95,6 +96,7 @@ def test_required_signing_waits_for_the_signer(
     assert (signatures(project), len(swarm.prompts("a"))) == ({"G"}, 1)
 
 
+@long_only
 def test_a_refused_push_moves_no_branch(project: Project, swarm: Swarm, origin: Path) -> None:
     """With signing turned off, `main` must not get a commit that the remote will never accept."""
     project.write(f"{origin}/hooks/pre-receive", REFUSE_UNSIGNED, executable=True)
