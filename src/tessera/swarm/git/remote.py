@@ -1,8 +1,8 @@
 """The remote that a swarm follows.
 
 Fetches and pushes run in the user's repository, so credentials, URL rewrites and Git LFS work as they do for
-the user. Finished work travels between machines as `refs/tessera/finished/COMMIT`. These refs are not branches,
-so they start no CI run and appear in no branch list.
+the user. Finished work travels between machines as `refs/tessera/finished/COMMIT`. These refs are not
+branches, so they start no CI run and appear in no branch list.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class Remote:
         return newest
 
     def explain_dropped_commit(self, branch: str, commit: str) -> str:
-        """Tell the user how to remove the result of `last_dropped_commit` from the local branch."""
+        """Explain how to remove the result of `last_dropped_commit` from the local branch."""
         return (
             f"it has commits that were removed from {branch} on {self.label}. To remove them here too, run:"
             f" git rebase --onto {self._fetched_ref(branch)} {commit[:12]} {branch}"

@@ -35,7 +35,7 @@ from tessera.worker import Failed, Stopped
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
 STORE_RETRY_SECONDS: Final = 1.0
 MERGES_KEPT_MAX: Final = 1_000
-RECHECK_SECONDS: Final = 10.0  # the shortest time between two checks of a target that fails by itself
+RECHECK_SECONDS: Final = 10.0  # the shortest time between two checks of a failing target
 
 
 @dataclass
