@@ -25,7 +25,7 @@ from tessera.swarm.runners.work import Returned, Work, split_brief, stored_outpu
 from tessera.triage.causes import error_summary
 from tessera.worker import Context, Failed, Park, Release
 
-SENT_BACK_MAX: Final = 5  # after this many times, the landing fails
+SENT_BACK_MAX: Final = 5  # after this many times the landing fails; requeueing it allows one more
 QUESTION_CHARS_MAX: Final = 1_500
 # Earlier releases merged locally first, and failed with this text if the push was then rejected.
 _RELEASED_PUSH_ERROR: Final = "has not taken it"
@@ -122,8 +122,9 @@ class Pipeline:
 
     def _send_back(self, candidate: Candidate, why: str) -> SentBack:
         work, times = candidate.work, candidate.times_sent_back + 1
-        if times > SENT_BACK_MAX:
-            raise Failed(f"{work.branch} was sent back {SENT_BACK_MAX} times and still cannot land: {why}")
+        context = candidate.context
+        if times > SENT_BACK_MAX and context.store.task(context.lease.task_id).requeued_from is None:
+            raise Failed(f"{work.branch} was sent back {times - 1} times and still cannot land: {why}")
         earlier = split_brief(candidate.task.brief)[1]
         returned = Returned(
             **msgspec.structs.asdict(work) | {"message": ""},
@@ -132,7 +133,6 @@ class Pipeline:
             task=tasks.attempts_of(candidate.task)[0],
             summary=earlier.summary if earlier else summary_of(str(candidate.output.get("answer") or "")),
         )
-        context = candidate.context
         locks = context.lease.brief.get("alone", [])
         task_id = tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
         headline, _, details = why.partition("\n")

@@ -117,6 +117,9 @@ class Attempts:
         elif earlier and last.failures and not rejected:
             branch = next(reversed(earlier))
             situation.append(f"An earlier attempt failed. Its work is on the branch {branch}.")
+        elif previous is not None and previous.worktree.branch in earlier and not rejected:
+            branch = previous.worktree.branch
+            situation.append(f"An earlier attempt was interrupted. Its work is on the branch {branch}.")
         if last.failures and last.last_error:
             situation.append(task_prompt.quoted("The last attempt failed with:", last.last_error))
         saved.save(context)
@@ -147,6 +150,8 @@ class Attempts:
             notes.append(task_prompt.quoted(introduction, str(failure)))
         finally:
             context.shows_life(lambda: False)
+        if self.workspaces.settings.setup:
+            context.progress("working")
         if not is_resumed:
             results.record_ignored_files(worktree)
         if saved.answer is None:
