@@ -35,12 +35,11 @@ def test_trust_applies_only_if_the_user_has_given_it(project: Project, home: Pat
     worktree, _ = repository.worktrees.begin("a", 1, repository.local_target())
     local_settings = worktree.path / ".claude" / "settings.local.json"
 
-    def grants(claude: str, codex: str) -> tuple[bool, bool, bool]:
+    def grants(claude: str, codex: str) -> tuple[bool, bool]:
         (home / ".claude.json").write_text(claude)
         (home / "config.toml").write_text(codex)
         agent_settings.copy(repository, worktree)
         return (
-            bool(agent_settings.trust_environment("claude", repository.checkout)),
             local_settings.exists(),
             '"trusted"'
             in "".join(agent_settings.trust_arguments("codex", repository.checkout, worktree.path)),
@@ -50,11 +49,11 @@ def test_trust_applies_only_if_the_user_has_given_it(project: Project, home: Pat
         claude = json.dumps({"projects": {str(path): {"hasTrustDialogAccepted": is_trusted}}})
         return claude, f'[projects."{path}"]\ntrust_level = "{"trusted" if is_trusted else "untrusted"}"'
 
-    assert grants("{", "[") == (False, False, False)
-    assert grants('{"projects": []}', "projects = 1") == (False, False, False)
-    assert grants(*configs(home, True)) == (False, False, False)
-    assert grants(*configs(repository.root, False)) == (False, False, False)
-    assert grants(*configs(repository.root, True)) == (True, True, True)
+    assert grants("{", "[") == (False, False)
+    assert grants('{"projects": []}', "projects = 1") == (False, False)
+    assert grants(*configs(home, True)) == (False, False)
+    assert grants(*configs(repository.root, False)) == (False, False)
+    assert grants(*configs(repository.root, True)) == (True, True)
     assert json.loads(local_settings.read_text()) == {"permissions": {"allow": ["Bash"]}}
 
 

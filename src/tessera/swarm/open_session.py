@@ -7,7 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -58,7 +58,7 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
     if root is None:
         raise NotFound("no agents have worked here: run this in their repository")
     if (live := _live_session(store, root, name)) is not None:
-        code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root, {})
+        code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root)
         if code and not sys.stdin.isatty():  # in a terminal, it means that the session has exited
             raise InvalidRequest("a session can be opened only from a terminal")
         return
@@ -71,18 +71,17 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
     repository = Repository(root, say=lambda line: sys.stderr.write(f"{line}\n"))
     with _worktree_of(name, saved.worktree, repository) as worktree:
         trust = agent_settings.trust_arguments(program.name, repository.checkout, worktree.path)
-        env = agent_settings.trust_environment(program.name, repository.checkout)
-        if code := _run([program.name, *program.fork_arguments, saved.session, *trust], worktree.path, env):
+        if code := _run([program.name, *program.fork_arguments, saved.session, *trust], worktree.path):
             raise InvalidRequest(f"{program.name} exited with code {code}")
 
 
-def _run(command: list[str], directory: Path, extra: Mapping[str, str]) -> int:
+def _run(command: list[str], directory: Path) -> int:
     """Run a program in the foreground of this terminal, and return its exit code."""
     if shutil.which(command[0]) is None:
         raise InvalidRequest(f"{command[0]} is not installed, or not in the PATH")
     env = {name: value for name, value in os.environ.items() if name not in TMUX_VARIABLES}
     with suppress(KeyboardInterrupt):
-        return subprocess.call(command, cwd=directory, env={**env, "PWD": str(directory), **extra})  # noqa: S603
+        return subprocess.call(command, cwd=directory, env={**env, "PWD": str(directory)})  # noqa: S603
     return 0
 
 

@@ -92,6 +92,16 @@ class Home:
         # Shell commands always prompt for permission, in every mode.
         self.write(".claude/settings.json", json.dumps({"permissions": {"ask": ["Bash"]}}))
 
+    def trust_private_clone(self) -> set[str]:
+        """Record the answer to Claude Code's one trust dialog for live sessions. Return the new entries."""
+        code = "from tessera.swarm.git.repository import *; print(Repository(Path()).clone.git_dir)"
+        clone = self.run("python", "-c", code).strip()
+        settings = json.loads((self.path / ".claude.json").read_text())
+        keys = {clone, f"worktrees:{clone}"}
+        settings["projects"] |= {key: {"hasTrustDialogAccepted": True} for key in keys}
+        self.write(".claude.json", json.dumps(settings))
+        return keys
+
     def _configure_codex(self) -> None:
         self.write(
             ".codex/config.toml",

@@ -89,6 +89,7 @@ class LiveScenes:
         )
         try:
             home.run("tessera", "init", "--agent", cls.program, "--count", "1", "--live", "--setup", SETUP)
+            home.trust_private_clone()
             config = home.project / "swarm.toml"
             model_line = f'[[agents]]\nmodel = "{MODELS[cls.program]}"\n'
             config.write_text(config.read_text().replace("\n[[agents]]\n", f"\n{model_line}", 1))

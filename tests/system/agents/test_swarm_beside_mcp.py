@@ -30,7 +30,7 @@ def own_home() -> Iterator[Home]:
 def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_path: Path, agent: str) -> None:
     """The installed MCP entry does not replace the task's tools or cause an error or a prompt.
 
-    The trust and the settings of the checkout apply in the worktree, and no new trust is recorded.
+    The checkout's settings apply in the worktree. Only a live Claude Code needs the user's trust again.
     """
     home, program = own_home, agent.split()[0]
     files = ["local.txt", "shared.txt"] if program == "claude" else []
@@ -48,6 +48,7 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
     with serving(tmp_path / "other.db") as other, tessera.open(str(home.project / "tessera.db")) as store:
         home.run("tessera", "mcp", "install", program, "--store", other.url, "--yes")
         home.run("tessera", "init", "--count", "1", "--agent", *agent.split())
+        trusted = home.trust_private_clone() if agent == "claude --live" else set()
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={}, task_id="one")
 
@@ -56,4 +57,4 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
         assert [note.text for note in store.handover("one").notes] == ["With its own tools."]
         assert store.results("one")[0].output.get("files", []) == files
     assert project_settings.markers(home) == project_settings.EXPECTED[program]
-    assert project_settings.trusted_directories(home) == {str(home.project)}
+    assert project_settings.trusted_directories(home) == {str(home.project), *trusted}

@@ -31,17 +31,11 @@ _INSTALLED_SERVER: Final = "tessera"  # from `tessera mcp install`; it would dup
 _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared settings without trust
 
 
-def trust_environment(program: str, checkout: Checkout) -> dict[str, str]:
-    """Return the variables that skip a program's trust dialog, if the user already trusts the checkout.
-
-    Claude Code has no option that extends trust to another repository. This variable, meant for hosts that
-    manage its workspace, skips the dialog without recording trust. Permission prompts still appear.
-    """
-    return {"CLAUDE_CODE_SANDBOXED": "1"} if program == CLAUDE.name and _claude_trusts(checkout) else {}
-
-
 def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[str]:
-    """Return the arguments that apply the user's trust decision for the checkout to one run in a worktree."""
+    """Return the arguments that apply the user's trust decision for the checkout to one run in a worktree.
+
+    Claude Code has no such option, so it asks once whether to trust the private clone.
+    """
     level = _codex_trust_level(checkout) if program == CODEX.name else None
     if level is None:
         return []

@@ -15,7 +15,6 @@ from tessera.swarm.runners.live import claude_hook
 from tessera.swarm.runners.live.activity import GREETING, Activity, JsonLinesTail, LaunchOptions
 from tessera.swarm.runners.live.terminal import Terminal
 from tessera.swarm.runners.permissions import TOOL_SERVER
-from tessera.swarm.workspace import agent_settings
 from tessera.triage.costs import TOKENS
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
@@ -55,7 +54,7 @@ class Claude:
             "--append-system-prompt",
             GREETING,
             *CLAUDE.model_arguments(options.model),
-        ], agent_settings.trust_environment(CLAUDE.name, options.checkout)
+        ], {}
 
     def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
         """Read the new transcript lines. Those of subagents contribute only their token counts."""
