@@ -42,4 +42,6 @@ def test_every_variable_that_is_read_is_known() -> None:
     name = re.compile(r"\bTESSERA_([A-Z][A-Z\d_]+)\b")
     named = {found for path in sources for found in name.findall(path.read_text())}
 
-    assert named - every_name() == {"KEY_2"}, "add it to OTHERS in cli/common/environment.py"
+    examples = {"KEY_2", "PORT_", "PORT_0", "PORT_1", "CACHE_", "CACHE_NAME"}  # of names with a variable part
+
+    assert named - every_name() == examples, "add it to OTHERS in cli/common/environment.py"

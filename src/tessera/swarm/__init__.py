@@ -1,1 +1,1 @@
-"""Agents that work on a git repository, each on a branch of its own, and the landing of their branches."""
+"""Run coding agents on a git repository, one branch per task, and land their work."""

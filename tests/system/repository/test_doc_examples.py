@@ -44,7 +44,7 @@ PASTED = [
     ("docs/guides/service.md", "", ['"claimed_at"', '"replayed":false'], ['"replayed":true']),
     ("docs/guides/client.md", "", ["done ", "['ready', 'ready']"], ["done ", "['ready', 'ready']"]),
     ("docs/guides/workers.md", "", ["{'words': 5}"], ["{'words': 5}"]),
-    ("docs/guides/swarm.md", AGENT, ["Merge tessera/do-"], ["Merge tessera/do-"]),
+    ("docs/guides/swarm.md", AGENT, ["Write a README of three lines"], ["Write a README of three lines"]),
     ("docs/guides/handover.md", "", ["Read b.py, not a.py.", "The board"], ["shown before"]),
     ("docs/guides/tasks.md", "", ['"subject":"Signing keys, again"'], ['"subject":"Signing keys, again"']),
     ("docs/guides/backup.md", BACKUP, ["Restored "], ["Restored "]),
