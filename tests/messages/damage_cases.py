@@ -171,7 +171,7 @@ NODES: dict[str, tuple[Damage, str]] = {
     "with a wrong ordinal": (lambda s: relink(s, 1, ordinal=7), "out of sequence: .* has 7, expected 2"),
     "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "missing ledger commit 000"),
     "that ends too early": (lambda s: relink(s, 1, previous=None), "does not match its index: 1 commits"),
-    "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "does not match its index: 000"),
+    "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "found an extra commit 000"),
     "for one row twice": (lambda s: relink(s, 1, **same_row(s)), "lists a message twice"),
     "for a lost row": (lambda s: relink(s, 1, filename=OTHER), f"the ledger lists a missing message {OTHER}"),
     "for another row": (
