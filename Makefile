@@ -1,7 +1,7 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
 .PHONY: help demo quick test system-programs tmux git-filters cargo postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
-	test-conventions test-packages test-backends suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
+	test-conventions test-packages test-backends test-slow suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
 BIN := .venv/bin
@@ -27,6 +27,14 @@ THROUGH_THE_EDGE := $(addprefix conformance/,service/test_t11_mcp.py service/tes
 ON_D1 := $(addprefix conformance/,test_t05_fencing.py test_t08_split.py)
 # The tests that `make check` runs. `make test` does not repeat them.
 CHECKED := tests/system/repository/test_source_rules.py tests/system/repository/test_docs.py
+# The tests that `make test-slow` runs. They do not fit in the 25 minutes that CI allows for `make test`.
+SLOW := $(addprefix tests/,system/sizes/test_sizes.py system/chaos/test_storm.py system/crash/test_postgres.py \
+	$(addprefix system/cloudflare/,test_d1.py test_d1_sizes.py) $(addprefix system/model/,test_d1.py test_postgres.py) \
+	$(addprefix system/agents/,test_costs.py test_live_codex.py test_mcp.py test_wakes_codex.py) \
+	system/cases/test_wake_terminals.py system/repository/test_conformance_tools.py \
+	$(addprefix upkeep/,test_deaths.py test_export_round_trip.py test_moving.py test_year.py) \
+	service/openapi/test_schemathesis.py service/test_lifecycle.py storage/test_postgres_standby.py \
+	lite/test_crash.py lite/test_verifiers.py wake/test_crash.py)
 # The tests that `make quick` runs.
 QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover records files recall triage \
 	retention mcp cli/test_front_page.py cli/test_help.py system/test_import_cycles.py)
@@ -44,14 +52,17 @@ demo: .venv/base  ## a small swarm studies Python's standard library: about half
 quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or PostgreSQL
 	$(IN_MEMORY) $(BIN)/python -m pytest $(QUICK) -m 'not external' --numprocesses 2 --dist loadfile
 
-test:  ## run all checks and tests
+test:  ## run all checks, and all tests except the slowest
 	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare
 	$(MAKE) --no-print-directory --jobs 2 test-packages test-backends
 
 # Keeping every temporary directory would take 4 GB, and pytest lists them all to name the next one.
 test-packages:
 	$(IN_MEMORY) $(BIN)/python -m pytest tests --numprocesses $(TEST_PROCESSES) --dist loadfile --no-loadscope-reorder \
-		-o tmp_path_retention_policy=failed $(addprefix --ignore ,$(CHECKED))
+		-o tmp_path_retention_policy=failed $(addprefix --ignore ,$(CHECKED) $(SLOW))
+
+test-slow: .venv/dev system-programs agent-programs cloudflare  ## the slow tests that `make test` leaves out
+	$(IN_MEMORY) $(BIN)/python -m pytest $(SLOW) --numprocesses $(TEST_PROCESSES) --dist loadfile
 
 test-backends:
 	$(MAKE) --no-print-directory suite
