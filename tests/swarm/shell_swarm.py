@@ -75,10 +75,10 @@ class Swarm:
             queue=QUEUE, kind="code", brief={}, task_id=task_id, title=title, depends_on=list(depends_on)
         )
 
-    def work(self, **agents: Any) -> str:
+    def work(self, landing: dict[str, Any] | None = None, **agents: Any) -> str:
         """Work on all ready tasks with these `[[agents]]` settings, and return the worker's messages."""
         self._begin()
-        self._work(agents, {})
+        self._work(agents, landing or {})
         return "\n".join(self._messages)
 
     def land(self, **landing: Any) -> str:

@@ -109,7 +109,7 @@ def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
     project.write_config(landing={"strategy": strategy})
     for previous, name in ("", "a"), "ab", "bc", "cd", "de":
         swarm.task(name, f"echo {name} >> log.txt", depends_on=list(previous))
-        swarm.work()
+        swarm.work({"strategy": strategy})
         if previous:
             invoke(project, "land", "fixes", "--worker", "lander", "--once", "--config", "swarm.toml")
             assert project.git("show", "main:log.txt").endswith(previous)

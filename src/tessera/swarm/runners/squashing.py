@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tessera.swarm.git.checkout import TASK_BRANCHES
+from tessera.swarm.git.provenance import automatic_merge_message
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -26,8 +27,11 @@ def drop_unchecked_history(
     if not (squash_all or has_hook):
         return False
     replaced: dict[str, list[str]] = {}  # the parents of each commit
-    for commit, parents, subject in _own_commits(repository, worktree, saved):
-        if squash_all or subject.startswith(INTERIM_SUBJECTS) or replaced.keys() & parents:
+    for commit, tree, parents, message in _own_commits(repository, worktree, saved):
+        # An automatic merge of other tasks' work stays, because landing needs it as a merge base.
+        is_automatic = message.rstrip() == automatic_merge_message(message.partition("\n")[0], tree)
+        is_unchecked = (squash_all and not is_automatic) or message.startswith(INTERIM_SUBJECTS)
+        if is_unchecked or replaced.keys() & parents:
             replaced[commit] = parents
     if len(replaced) < 2:
         return False
@@ -44,13 +48,13 @@ def drop_unchecked_history(
 
 def _own_commits(
     repository: Repository, worktree: Worktree, saved: Checkpoint
-) -> Iterator[tuple[str, list[str], str]]:
-    """Yield the id, parents and subject of each commit that this task made, oldest first."""
+) -> Iterator[tuple[str, str, list[str], str]]:
+    """Yield the id, tree, parents and message of each commit that this task made, oldest first."""
     refs = repository.checkout.git.refs("refs/heads", "refs/remotes")
     users = (commit for ref, commit in refs.items() if not ref.startswith(TASK_BRANCHES))
     excluded = "".join(f"^{commit}\n" for commit in (saved.worktree.base, *saved.includes, *users))
-    options = ("-z", "--reverse", "--topo-order", "--format=%H %P%n%s", "--ignore-missing", "--stdin")
+    options = ("-z", "--reverse", "--topo-order", "--format=%H %T %P%n%B", "--ignore-missing", "--stdin")
     for entry in worktree.git.fields("log", *options, "HEAD", "--", stdin=excluded.encode()):
-        ids, _, subject = entry.partition("\n")
-        commit, *parents = ids.split()
-        yield commit, parents, subject
+        ids, _, message = entry.partition("\n")
+        commit, tree, *parents = ids.split()
+        yield commit, tree, parents, message
