@@ -29,6 +29,7 @@ from tessera.swarm.runners.handler import (
 from tessera.swarm.runners.permissions import ALLOW, Request, Rules
 from tessera.swarm.runners.programs import Program, program_for, tool_server
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used, used_by
+from tessera.swarm.runners.turn_usage import TurnUsage
 from tessera.worker import Context, Failed, Unfit
 from tessera.worker.command_handler import lease_environment
 
@@ -79,12 +80,15 @@ class AcpHandler(TaskHandler):
             with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
                 env = await asyncio.to_thread(self._environment, worktree, scratch)
                 env |= lease_environment(context.lease)
+                usage = TurnUsage(
+                    agent.program, lambda run: agent.budget.question(saved.decided, used.plus(run))
+                )
                 conversation = Conversation(
                     agent.program,
                     AcpProcess(agent.program, self._workspaces.launcher(worktree), env, scratch / "stderr"),
                     partial(_decide, agent.rules, saved),
                     lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
-                    lambda run: agent.budget.question(saved.decided, used.plus(run)),
+                    usage,
                 )
                 try:
                     is_resumed = await self._open(conversation, context, saved, used, scratch)

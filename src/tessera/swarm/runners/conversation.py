@@ -25,7 +25,7 @@ from tessera.core.names import VERSION
 from tessera.swarm.runners.acp_process import START_SECONDS, AcpProcess, CannotStart, error_text
 from tessera.swarm.runners.permissions import ALLOW, REFUSE, TOOL_SERVER, Request, request_of
 from tessera.swarm.runners.programs import Program
-from tessera.worker.agent_runs import AgentRun
+from tessera.swarm.runners.turn_usage import TurnUsage
 
 CANCEL_SECONDS: Final = 10.0  # for the program to end a cancelled turn and save the conversation
 MODELS_SHOWN: Final = 50
@@ -67,25 +67,23 @@ class Conversation:
         process: AcpProcess,
         decide: Decide,
         progress: Progress,
-        over_budget: Callable[[AgentRun], Request | None],
+        usage: TurnUsage,
     ) -> None:
-        """Take over a process. `over_budget` gets the usage, and stops the turn by returning a request."""
+        """Take over a process. The turn is cancelled when `usage` exceeds the task's budget."""
         self._program = program
         self._process = process
         self._decide = decide
         self._progress = progress
-        self._over_budget = over_budget
+        self._usage = usage
         self._turn_running: asyncio.Future[Any] | None = None
         self._unanswered: Request | None = None
         self._chunks: list[str] = []  # of the agent's latest message
         self._message_id: str | None = None
-        self._session_usd = 0.0  # the session's total cost, as last reported
-        self._step_tokens = 0  # of the latest model request, until they are counted
         self._can_resume = self._can_load = False
         self._model_option: Any = None
         self.session_id = ""
-        self.run = AgentRun("", program.model or program.name)
-        self.updated = asyncio.Event()
+        self.run = usage.run
+        self.updated = usage.updated
         self.has_worked = False
 
     async def start(self) -> None:
@@ -140,16 +138,16 @@ class Conversation:
                     resume(session_id=session_id, cwd=str(directory), mcp_servers=[server], **meta),
                     START_SECONDS,
                 )
-                self._opened(session_id, old)
-                self._session_usd = session_usd
+                await self._opened(session_id, old, session_usd)
                 return True
         request = self._connection.new_session(cwd=str(directory), mcp_servers=[server], **meta)
         new = await self._process.set_up(request, "start a session")
-        self._opened(new.session_id, new)
+        await self._opened(new.session_id, new, 0)
         return False
 
-    def _opened(self, session_id: str, response: Any) -> None:
-        self.session_id = self.run.session = session_id
+    async def _opened(self, session_id: str, response: Any, session_usd: float) -> None:
+        self.session_id = session_id
+        await self._usage.begin(session_id, session_usd)
         self._read_model(response)
 
     def _read_model(self, response: Any) -> None:
@@ -209,8 +207,7 @@ class Conversation:
         answer = "".join(self._chunks).strip()
         if answer and self._message_id is None and self._program.labels_messages and self._unanswered is None:
             raise TurnFailed(answer)  # a message without an id is the program's error
-        if end.usage is not None and end.usage.total_tokens >= self.run.usage.get("total_tokens", 0):
-            self.run.usage = end.usage.model_dump(exclude_none=True, exclude={"field_meta"})
+        await self._usage.end(end.usage)
         if (
             end.stop_reason == "end_turn"
             and self._unanswered is not None
@@ -269,35 +266,13 @@ class Conversation:
             case "tool_call" | "tool_call_update":
                 if update.session_update == "tool_call":
                     self._chunks = []  # the final message follows the last tool call
-                    await self._count_step()
                 if update.title:
                     self._progress(update.title, None)
             case "plan":
                 done = sum(entry.status == "completed" for entry in update.entries)
                 self._progress(None, done / len(update.entries) if update.entries else None)
-            case "usage_update":
-                self._step_tokens = update.used
-                self.run.model = (update.field_meta or {}).get("_claude/model") or self.run.model
-                if update.cost is not None and update.cost.currency == "USD":
-                    await self._count_cost(update.cost.amount)
-
-    async def _count_step(self) -> None:
-        """Estimate a request's tokens from its context size. Exact usage arrives only when the turn ends."""
-        if self._step_tokens:
-            self.run.usage = {"total_tokens": self.run.usage.get("total_tokens", 0) + self._step_tokens}
-            self._step_tokens = 0
-            await self._enforce_budget()
-
-    async def _count_cost(self, session_usd: float) -> None:
-        """Add the growth of the session's total cost. A program that has lost the total restarts from 0."""
-        more = round(session_usd - self._session_usd, 9)
-        self.run.cost_usd = (self.run.cost_usd or 0) + (more if more >= 0 else session_usd)
-        self._session_usd = session_usd
-        await self._enforce_budget()
-
-    async def _enforce_budget(self) -> None:
-        self.updated.set()
-        if self._unanswered is None and (over := self._over_budget(self.run)):
+        over = await self._usage.observe(update)
+        if over and self._unanswered is None:
             self._unanswered = over
             await self._connection.cancel(session_id=self.session_id)
 
