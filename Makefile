@@ -1,6 +1,6 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
-.PHONY: help demo quick test system-programs tmux git-filters cargo postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
+.PHONY: help demo quick test system-programs tmux git-filters cargo bubblewrap postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
 	test-conventions test-packages test-backends test-slow suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
@@ -73,7 +73,7 @@ test-backends:
 
 # Run serially, because apt-get takes a lock.
 system-programs:
-	$(MAKE) --no-print-directory --jobs 1 tmux git-filters cargo postgres chromium
+	$(MAKE) --no-print-directory --jobs 1 tmux git-filters cargo bubblewrap postgres chromium
 
 tmux:
 	$(call needs,the wake tests,tmux vim nano less)
@@ -83,6 +83,10 @@ git-filters:
 
 cargo:
 	$(call needs,the swarm tests,cargo)
+
+bubblewrap:
+	@command -v bwrap > /dev/null || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y bubblewrap > /dev/null; } \
+		|| { echo "the sandbox tests need bubblewrap: install it (apt-get install bubblewrap)"; exit 1; }
 
 postgres:
 	@command -v initdb > /dev/null || ls /usr/lib/postgresql/*/bin/initdb > /dev/null 2>&1 || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y postgresql > /dev/null; } \

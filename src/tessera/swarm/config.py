@@ -116,6 +116,18 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
                 )
 
 
+class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[sandbox]` section: how agents, setup commands, hooks and the check are confined."""
+
+    enabled: bool = True
+    backend: Literal["auto", "bubblewrap", "landlock"] = "auto"
+    network: Literal["open", "none"] | tuple[NonBlank, ...] = "open"  # or the hosts that are reachable
+    read: tuple[NonBlank, ...] = ()  # paths; they may start with ~, or be relative to the checkout
+    write: tuple[NonBlank, ...] = ()
+    env: tuple[NonBlank, ...] = ()  # names or globs of the variables to pass in
+    wrapper: tuple[str, ...] = ()  # the user's own launcher, in place of a backend
+
+
 class Landing(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[landing]` section: how finished branches are checked and added to the target branch."""
 
@@ -142,6 +154,7 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     agents: Annotated[tuple[Agents, ...], Meta(min_length=1)]
     workspace: Workspace = Workspace()
     landing: Landing = Landing()
+    sandbox: Sandbox | None = None
     budgets: dict[Name, Budget] = {}  # by queue
     port: Annotated[int, Meta(ge=0, le=65_535)] | None = None  # of the web UI; 0 picks a free one
 

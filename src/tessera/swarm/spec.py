@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from tessera.swarm.config import Agents, Budget, Landing, Workspace
+from tessera.swarm.config import Agents, Budget, Landing, Sandbox, Workspace
 
 
 class WorkerSpec(Struct, frozen=True):
@@ -21,3 +21,4 @@ class WorkerSpec(Struct, frozen=True):
     workspace: Workspace = Workspace()
     landing: Landing = Landing()  # `landing.into` is also the branch from which tasks start
     poll_seconds: float = 2
+    sandbox: Sandbox | None = None

@@ -14,6 +14,7 @@ from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.command import ShellCommandHandler
 from tessera.swarm.runners.handler import Settings
+from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import leftovers
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -66,7 +67,7 @@ def agent_worker(
     for queue in spec.queues if spec.lands else ():
         landing_tasks.define_queue_for(store, queue)
     leftovers.end_orphans(repository)
-    workspaces = Workspaces(repository, spec.workspace, say)
+    workspaces = Workspaces(repository, spec.workspace, say, Sandbox.open(spec.sandbox, say))
     limits = AgentLimits(store, spec, say, runtime)
     settings = Settings(spec, repository, workspaces, limits, store_env, say, runtime)
     worker = Worker(

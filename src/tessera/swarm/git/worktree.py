@@ -47,13 +47,19 @@ class Worktree:
         path: The directory with the files.
         git_dir: The worktree's own git directory. It is deleted with the worktree, so it is also the place
             for Tessera's notes about the worktree.
+        private: The parent of the other directories that only this worktree's commands use.
     """
 
     def __init__(self, clone: Clone, name: str) -> None:
         self.name = name
         self.path = clone.state / "worktrees" / name
         self.git_dir = clone.git_dir / "worktrees" / name
+        self.private = clone.state / "private" / name
         self.git = Git(self.git_dir, self.path, clone.git.env, clone.remove_stale_locks)
+
+    def sandbox_paths(self) -> tuple[list[Path], list[Path]]:
+        """Return the paths that git needs to read, and to write, when it runs in this worktree."""
+        return [], [self.git_dir.parents[1]]
 
     def head(self) -> str:
         """Return the checked-out commit."""

@@ -218,6 +218,7 @@ class Worktrees:
 
     def _unregister(self, worktree: Worktree) -> None:
         """Remove a worktree's git directory in one rename, so that git never sees a part of it."""
+        remove_tree(worktree.private)
         partial = self._clone.state / "worktree.partial"
         remove_tree(partial)
         with suppress(FileNotFoundError):

@@ -16,6 +16,7 @@ from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Pipeline
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
+from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Worker
@@ -39,7 +40,9 @@ def create_worker(
     repository.create_target()
     batch_size = 1 if once else spec.landing.batch
     turns = Turns(spec, store, runtime, batch_size)
-    checker = Checker(repository, Workspaces(repository, spec.workspace, say))
+    checker = Checker(
+        repository, Workspaces(repository, spec.workspace, say, Sandbox.open(spec.sandbox, say))
+    )
     destination = destinations.for_repository(repository, say)
     target = MergeQueue(repository, checker, destination, turns, say, runtime)
     pipeline = Pipeline(repository, [FetchWork(repository, destination)], target, say, quiet=quiet)

@@ -32,6 +32,7 @@ def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
             resumes=_resumable_by(block, swarm),
             budgets={queue: swarm.budgets.get(queue, Budget()) for queue in block.all_queues},
             workspace=swarm.workspace,
+            sandbox=swarm.sandbox,
             landing=swarm.landing,
             poll_seconds=max(POLL_SECONDS, block.count / LIVE_POLLS_PER_SECOND if block.live else 0),
         )
@@ -56,6 +57,7 @@ def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
         str(root),
         tuple(swarm.queues),
         workspace=swarm.workspace,
+        sandbox=swarm.sandbox,
         landing=swarm.landing,
         poll_seconds=1,
     )

@@ -14,6 +14,11 @@ def environment(state: Path, names: Iterable[str]) -> dict[str, str]:
     return {f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(_path(state, name)) for name in names}
 
 
+def directories(state: Path, names: Iterable[str]) -> list[Path]:
+    """Return the directory of each cache."""
+    return [_path(state, name) for name in names]
+
+
 def link(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
     """Create the caches and link them into a worktree. Return the paths that are now links to a cache.
 

@@ -7,12 +7,12 @@ import shutil
 import subprocess
 import tempfile
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 
 from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.limits import SECOND_US
@@ -35,6 +35,13 @@ def never() -> bool:
     return False
 
 
+class Command(NamedTuple):
+    """A program with its arguments and its complete environment."""
+
+    argv: list[str]
+    env: dict[str, str]
+
+
 @dataclass(frozen=True, slots=True)
 class CommandResult:
     """How a command ended."""
@@ -53,7 +60,7 @@ class CommandResult:
 class Launcher:
     """Runs commands in one worktree, with the environment that the `[workspace]` section describes.
 
-    Every process is created by `start`, so a subclass can confine all of them by overriding that method.
+    Every process is described by `command`, so a subclass can confine all of them by overriding that method.
     """
 
     def __init__(self, repository: Repository, settings: Workspace, worktree: Worktree) -> None:
@@ -64,12 +71,20 @@ class Launcher:
     def environment(self, extra: Mapping[str, str] = NO_VARIABLES) -> dict[str, str]:
         """Return the complete environment for a command. The variables in `extra` override all others."""
         path, settings = self.worktree.path, self._settings
-        env = environment.inherited(self._repository.root, path, has_setup=settings.setup is not None)
-        env |= strays.marks(path) | ports.environment(self.worktree)
+        inherited = environment.inherited(self._repository.root, path, has_setup=settings.setup is not None)
+        env = self._inherit(inherited) | strays.marks(path) | ports.environment(self.worktree)
         env |= caches.environment(self._repository.clone.state, settings.caches)
         for name, value in settings.env.items():
-            env[name] = environment.expand(value, {**env, **extra})
+            env[name] = environment.expand(value, {**inherited, **env, **extra})
         return {**env, **extra}
+
+    def command(self, argv: Sequence[str], env: Mapping[str, str] = NO_VARIABLES) -> Command:
+        """Return what to execute in the worktree in order to run `argv` with the additional variables."""
+        complete = self.environment(env)
+        program, *arguments = argv
+        if os.sep not in program and shutil.which(program, path=self._search_path(complete)) is None:
+            program = shutil.which(program) or program  # an agent that is installed only in the checkout
+        return Command([program, *arguments], complete)
 
     def start(
         self,
@@ -81,18 +96,9 @@ class Launcher:
         stderr: Stream = None,
     ) -> ChildProcess:
         """Start a process with the additional variables in `env`. Raise `OSError` if it cannot start."""
-        complete = self.environment(env)
-        program, *arguments = argv
-        search_path = os.pathsep.join(str(self.worktree.path / entry) for entry in os.get_exec_path(complete))
-        if os.sep not in program and shutil.which(program, path=search_path) is None:
-            program = shutil.which(program) or program  # an agent that is installed only in the checkout
+        command = self.command(argv, env)
         return ChildProcess(
-            [program, *arguments],
-            env=complete,
-            cwd=self.worktree.path,
-            stdin=stdin,
-            stdout=stdout,
-            stderr=stderr,
+            command.argv, env=command.env, cwd=self.worktree.path, stdin=stdin, stdout=stdout, stderr=stderr
         )
 
     def run(
@@ -142,11 +148,22 @@ class Launcher:
             servers = {*strays.in_group(process.pid), *strays.in_scope(self.worktree.path, scope)}
             threading.Thread(target=_reap_after_group, args=[process], daemon=True).start()
             cleanup.pop_all()
-            return CommandResult(process.exit_code(), _tail(output), servers=tuple(servers))
+            return CommandResult(process.exit_code(), _tail(output), servers=self._servers(servers))
 
     def end_processes(self) -> None:
         """Terminate all processes in the worktree, except the servers that the setup command started."""
         strays.end_of_worktree(self.worktree.path)
+
+    def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
+        """Return the part of this process's environment that commands inherit."""
+        return dict(env)
+
+    def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
+        """Return the servers among the processes that a command has left running."""
+        return tuple(identities)
+
+    def _search_path(self, env: Mapping[str, str]) -> str:
+        return os.pathsep.join(str(self.worktree.path / entry) for entry in os.get_exec_path(env))
 
 
 def _wait(process: ChildProcess, timeout: float, should_stop: Callable[[], bool]) -> bool:

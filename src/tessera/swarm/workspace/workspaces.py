@@ -18,6 +18,9 @@ from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
+from tessera.swarm.sandbox.launcher import SandboxLauncher
+from tessera.swarm.sandbox.policy import NO_ACCESS, Access
+from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace import agent_settings, caches, included_files, ports, strays
 from tessera.swarm.workspace.launcher import NO_VARIABLES, CommandResult, Launcher, never
 
@@ -43,16 +46,25 @@ class _Preparation(msgspec.Struct, frozen=True):
 class Workspaces:
     """Prepares and releases the worktrees of one repository."""
 
-    def __init__(self, repository: Repository, settings: Workspace, say: Callable[[str], object]) -> None:
-        """`say` receives warnings for the user."""
+    def __init__(
+        self,
+        repository: Repository,
+        settings: Workspace,
+        say: Callable[[str], object],
+        sandbox: Sandbox | None = None,
+    ) -> None:
+        """`say` receives warnings for the user. With a `sandbox`, every command runs in it."""
         self.settings = settings
+        self.sandbox = sandbox
         self._repository = repository
         self._say = say
         self._digest = hashlib.sha256(msgspec.json.encode(settings)).hexdigest()
 
-    def launcher(self, worktree: Worktree) -> Launcher:
-        """Return the launcher for a worktree's commands."""
-        return Launcher(self._repository, self.settings, worktree)
+    def launcher(self, worktree: Worktree, access: Access = NO_ACCESS) -> Launcher:
+        """Return a launcher for a worktree's commands. In a sandbox, they also get `access`."""
+        if self.sandbox is None:
+            return Launcher(self._repository, self.settings, worktree)
+        return SandboxLauncher(self._repository, self.settings, worktree, self.sandbox, access)
 
     def prepare(
         self,
@@ -94,6 +106,8 @@ class Workspaces:
             ports.release(worktree)
         except (OSError, GitError, GitKilled) as error:
             self._say(f"could not clean up after the worktree {worktree.path}: {error}")
+        if self.sandbox is not None:
+            self.sandbox.backend.release(worktree.path)
 
     def remove(self, worktree: Worktree, message: str) -> None:
         """Commit a worktree's remaining work with `message`, release the worktree, and delete it."""

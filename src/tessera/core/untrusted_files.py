@@ -1,0 +1,74 @@
+"""Read and write files in a directory that a less trusted process can change at any time.
+
+No function follows a symbolic link below `root`, or blocks on a named pipe.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path, PurePath
+from typing import BinaryIO, Final
+
+_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY
+
+
+@contextmanager
+def parent_of(root: Path, relative: str | PurePath, *, create: bool = False) -> Iterator[tuple[int, str]]:
+    """Yield a descriptor of the directory that holds `root/relative`, and the file's name in it.
+
+    With `create`, missing directories are created. Raise `OSError` if the path leaves `root`.
+    """
+    parts = PurePath(relative).parts
+    if not parts or parts[0].startswith("/") or ".." in parts:
+        raise OSError(errno.EINVAL, f"not a path inside {root}", str(relative))
+    descriptor = os.open(root, _DIRECTORY)
+    try:
+        for name in parts[:-1]:
+            if create:
+                with suppress(FileExistsError):
+                    os.mkdir(name, dir_fd=descriptor)
+            parent, descriptor = descriptor, os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=descriptor)
+            os.close(parent)
+        yield descriptor, parts[-1]
+    finally:
+        os.close(descriptor)
+
+
+def open_file(root: Path, relative: str | PurePath) -> BinaryIO:
+    """Open a regular file for reading. Raise `OSError` if it is missing or is anything else."""
+    with parent_of(root, relative) as (directory, name):
+        descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
+    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+        os.close(descriptor)
+        raise OSError(errno.EINVAL, "not a regular file", str(root / relative))
+    return open(descriptor, "rb")
+
+
+def read(root: Path, relative: str | PurePath, limit: int) -> bytes | None:
+    """Return a file's content, or None if it is missing, not a regular file, or above `limit` bytes."""
+    try:
+        with open_file(root, relative) as file:
+            size = os.fstat(file.fileno()).st_size
+            return file.read(size) if size <= limit else None
+    except OSError:
+        return None
+
+
+def write(root: Path, relative: str | PurePath, content: bytes, *, mode: int = 0o600) -> None:
+    """Atomically replace a file or link, creating its directories. Raise `OSError` on failure."""
+    with parent_of(root, relative, create=True) as (directory, name):
+        temporary = f".tessera-{os.getpid()}-{id(content):x}"
+        with suppress(FileNotFoundError):
+            os.unlink(temporary, dir_fd=directory)
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+        with open(os.open(temporary, flags, mode, dir_fd=directory), "wb") as file:
+            file.write(content)
+        try:
+            os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
+        except OSError:
+            os.unlink(temporary, dir_fd=directory)
+            raise

@@ -1,0 +1,1 @@
+"""Confine every process that runs an agent's code. docs/security.md lists the guarantees."""

@@ -1,0 +1,89 @@
+"""Enforce a policy with bubblewrap, which gives a command its own view of the files and processes."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+from tessera.swarm.sandbox.backend import ENTRY, Backend, deferred
+from tessera.swarm.sandbox.policy import Mode, Policy
+from tessera.swarm.workspace.launcher import Command
+
+PROBE_SECONDS: Final = 30.0
+# A short path, because the path of a Unix socket is limited to 107 bytes. /tmp itself holds mount points.
+TEMPORARY: Final = Path("/var/tmp")  # noqa: S108
+# Without --new-session and --die-with-parent, the namespace's first process stays in the caller's process
+# group. Killing that group ends everything in the namespace, and servers can outlive the setup command.
+_ISOLATION: Final = (
+    *("--unshare-user", "--unshare-pid", "--unshare-ipc", "--unshare-uts", "--unshare-cgroup-try"),
+    *("--cap-drop", "ALL", "--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp"),  # noqa: S108
+)
+# bwrap would exit on these at once, and leave the command no time to stop. `ENTRY` restores them.
+_IGNORING_SIGNALS: Final = ("/bin/sh", "-c", 'trap "" HUP INT QUIT TERM; exec "$@"', "sh")
+
+
+class Bubblewrap(Backend):
+    """Runs commands in Linux namespaces."""
+
+    name = "bubblewrap"
+
+    @cached_property
+    def _program(self) -> str | None:
+        found = shutil.which("bwrap")
+        return found and os.path.abspath(found)
+
+    def problem(self) -> str | None:
+        """Start an empty sandbox, because many systems forbid the namespaces that it needs."""
+        if sys.platform != "linux":
+            return "it needs Linux"
+        if self._program is None:
+            return "it is not installed (for example: sudo apt-get install bubblewrap)"
+        argv = [self._program, "--ro-bind", "/", "/", *_ISOLATION, "/bin/sh", "-c", ":"]
+        try:
+            probe = subprocess.run(argv, capture_output=True, timeout=PROBE_SECONDS, check=False)  # noqa: S603
+        except (OSError, subprocess.TimeoutExpired) as error:
+            return f"it does not start: {error}"
+        if probe.returncode:
+            cause = probe.stderr.decode(errors="replace").strip()
+            return f"it does not start ({cause}): allow unprivileged user namespaces for {self._program}"
+        return None
+
+    def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
+        """Return a command that mounts only the policy's paths."""
+        assert self._program is not None
+        network = () if policy.hosts is None else ("--unshare-net",)
+        options = [*_ISOLATION, *network, *self._mounts(policy), "--chdir", str(policy.directory)]
+        return Command([*_IGNORING_SIGNALS, self._program, *options, "--", *ENTRY, *argv], deferred(env))
+
+    def describe(self) -> list[str]:
+        """Return what the namespaces enforce."""
+        return [
+            "Files: only the workspace and caches are writable, and only the system and toolchains readable.",
+            "Processes: others are invisible, and a task's processes end with it.",
+        ]
+
+    def temporary_directory(self, policy: Policy) -> Path:
+        """Return `TEMPORARY`, unless it would hold mount points, which a command could turn into links."""
+        is_taken = any(path.is_relative_to(TEMPORARY) for path in (*policy.paths, *policy.links))
+        return policy.temporary if is_taken or policy.mode_of(TEMPORARY) is not Mode.HIDDEN else TEMPORARY
+
+    def _mounts(self, policy: Policy) -> Iterator[str]:
+        covers = [path for path in policy.with_mode(Mode.HIDDEN) if path.is_dir()]
+        for path, mode in policy.paths.items():
+            if mode is not Mode.HIDDEN:
+                yield from ("--bind-try" if mode is Mode.WRITE else "--ro-bind-try", str(path), str(path))
+            else:
+                yield from ("--tmpfs", str(path)) if path in covers else ("--ro-bind", os.devnull, str(path))
+        for link, target in policy.links.items():
+            yield from ("--symlink", target, str(link))
+        if self.temporary_directory(policy) == TEMPORARY:
+            yield from ("--bind", str(policy.temporary), str(TEMPORARY))
+        # Otherwise a write to a hidden path would seem to succeed.
+        for path in (*covers, *(() if Path("/") in policy.paths else ("/",))):
+            yield from ("--remount-ro", str(path))

@@ -1,0 +1,31 @@
+"""A worktree's private home directory, in which tools find their installations and may write anything."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from tessera.swarm.git.state_directory import remove_tree
+
+
+def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
+    """Create the directory `private` with a link to each visible path of the `real` home directory.
+
+    An existing directory is never touched, because a confined process may have put links into it.
+    """
+    if private.exists():
+        return
+    private.parent.mkdir(parents=True, exist_ok=True)
+    partial = Path(tempfile.mkdtemp(dir=private.parent))
+    linked: set[Path] = set()
+    for path in sorted(set(visible), key=lambda path: path.parts):
+        if real in path.parents and ".." not in path.parts and linked.isdisjoint(path.parents):
+            link = partial / path.relative_to(real)
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(path)
+            linked.add(path)
+    with suppress(OSError):  # another thread was faster
+        partial.rename(private)
+    remove_tree(partial)

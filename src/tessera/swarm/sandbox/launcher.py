@@ -1,0 +1,106 @@
+"""Start a worktree's processes in a sandbox."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+
+from tessera.swarm.config import Workspace
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.state_directory import state_home
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.sandbox import home, policy, toolchains, variables
+from tessera.swarm.sandbox.backend import PYTHON
+from tessera.swarm.sandbox.policy import Access, Mode, Policy
+from tessera.swarm.sandbox.sandbox import Sandbox
+from tessera.swarm.workspace import caches
+from tessera.swarm.workspace.launcher import NO_VARIABLES, Command, Launcher
+
+
+class SandboxLauncher(Launcher):
+    """A launcher whose processes can use only the worktree, the toolchains and what `access` adds.
+
+    Attributes:
+        home: The home directory of the worktree's processes.
+    """
+
+    def __init__(
+        self,
+        repository: Repository,
+        settings: Workspace,
+        worktree: Worktree,
+        sandbox: Sandbox,
+        access: Access,
+    ) -> None:
+        super().__init__(repository, settings, worktree)
+        self.sandbox = sandbox
+        self.home = worktree.private / "home"
+        self._access = access
+
+    def command(self, argv: Sequence[str], env: Mapping[str, str] = NO_VARIABLES) -> Command:
+        """Return a command that confines `argv`. Raise `OSError` if the program does not exist."""
+        (program, *arguments), complete = super().command(argv, env)
+        allowed = self._policy(complete, self._needed_by(program, complete))
+        backend = self.sandbox.backend
+        complete = {"TMPDIR": str(backend.temporary_directory(allowed)), **complete}
+        return backend.confine(allowed, [program, *arguments], complete)
+
+    def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
+        requested = (*self.sandbox.settings.env, *self._access.env)
+        return variables.inherited(env, requested) | {"HOME": str(self.home)}
+
+    def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
+        """Leave out the backend's own processes, which exit a moment after the command."""
+        return tuple(identity for identity in identities if not _is_backend(identity))
+
+    def _needed_by(self, program: str, env: Mapping[str, str]) -> list[Path]:
+        """Return the paths of a program that the user named by a path outside the worktree."""
+        if os.sep not in program:
+            if shutil.which(program, path=self._search_path(env)) is None:
+                raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), program)
+            return []
+        path = self.worktree.path / program
+        path.lstat()
+        return [] if path.is_relative_to(state_home()) else toolchains.of_program(path, Path.home())
+
+    def _policy(self, env: Mapping[str, str], program: list[Path]) -> Policy:
+        """Create the private directories, and return the policy for a command with this environment."""
+        settings, access, checkout = self.sandbox.settings, self._access, self._repository.checkout
+        real_home, state, temporary = Path.home(), state_home(), self.worktree.private / "tmp"
+        tools = toolchains.find(env, real_home, state)
+        read, write = (
+            [checkout.root / os.path.expanduser(path) for path in paths]
+            for paths in (settings.read, settings.write)
+        )
+        home.create(self.home, real_home, filter(os.path.exists, [*tools, *read, *write]))
+        temporary.mkdir(exist_ok=True)
+        git_read, git_write = self.worktree.sandbox_paths()
+        shared = caches.directories(self._repository.clone.state, self._settings.caches)
+        private = [real_home, checkout.root, *(real_home / name for name in toolchains.CREDENTIALS)]
+        rules = (
+            (Mode.READ, [*tools, *program]),
+            (Mode.HIDDEN, [*private, *toolchains.system_secrets()]),
+            (Mode.READ, [*read, *access.read, *git_read]),
+            (Mode.WRITE, [*write, *access.write, *git_write]),
+            (Mode.WRITE, [self.worktree.path, self.home, temporary, *shared]),
+            (Mode.HIDDEN, [state, checkout.common_dir, checkout.root / ".tessera", *self.sandbox.secrets]),
+        )
+        paths, links = policy.resolve((path, mode) for mode, group in rules for path in group)
+        listed = () if isinstance(settings.network, str) else settings.network
+        hosts = None if settings.network == "open" else (*listed, *access.hosts)
+        return Policy(self.worktree.path, temporary, paths, links, hosts)
+
+
+def _is_backend(identity: str) -> bool:
+    """Return True if a process has exited, or if its command line runs one of this package's scripts."""
+    with suppress(psutil.Error):
+        words = psutil.Process(int(identity.partition(":")[0])).cmdline()
+        scripts = os.path.dirname(os.path.realpath(__file__))
+        return not words or (PYTHON[0] in words and any(word.startswith(scripts) for word in words))
+    return True

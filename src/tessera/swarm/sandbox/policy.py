@@ -1,0 +1,102 @@
+"""Describe what a confined process may use, independently of the mechanism that enforces it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+from typing import Final
+
+LINKS_MAX: Final = 40  # in one path, as in Linux
+
+
+class Mode(Enum):
+    """What a process may do with a file, or with everything in a directory."""
+
+    HIDDEN = "hidden"
+    READ = "read"
+    WRITE = "write"
+
+
+@dataclass(frozen=True)
+class Access:
+    """What one kind of process needs in addition to what every command in a worktree gets.
+
+    No path may lie inside a directory that a sandbox can write, because it could be replaced with a link.
+    """
+
+    read: tuple[Path, ...] = ()
+    write: tuple[Path, ...] = ()
+    env: tuple[str, ...] = ()  # names or globs of the worker's variables to pass in
+    hosts: tuple[str, ...] = ()  # reachable even if the network is restricted
+
+    def __add__(self, other: Access) -> Access:
+        return Access(
+            self.read + other.read, self.write + other.write, self.env + other.env, self.hosts + other.hosts
+        )
+
+
+NO_ACCESS: Final = Access()
+
+
+@dataclass(frozen=True)
+class Policy:
+    """The files and hosts that one process may use."""
+
+    directory: Path  # the worktree, which is also the working directory
+    temporary: Path  # the worktree's own temporary directory
+    # Existing paths without links, parents first. The longest match applies, and the default is `HIDDEN`.
+    paths: Mapping[Path, Mode]
+    links: Mapping[Path, str]  # symbolic links that lead to visible paths but are not visible themselves
+    hosts: tuple[str, ...] | None  # None if the network is open
+
+    def with_mode(self, mode: Mode) -> list[Path]:
+        """Return the paths whose rule is `mode`."""
+        return [path for path, given in self.paths.items() if given is mode]
+
+    def mode_of(self, path: Path) -> Mode:
+        """Return the mode that applies to a path without links."""
+        return _mode_of(path, self.paths)
+
+
+def resolve(rules: Iterable[tuple[Path, Mode]]) -> tuple[dict[Path, Mode], dict[Path, str]]:
+    """Convert rules to the `paths` and `links` of a policy. Of two rules for one path, the last applies.
+
+    Rules are dropped if their path is missing, if they repeat what a parent has, or if they grant access
+    through a link that a sandbox could have written.
+    """
+    traced = [(*_trace(path), mode) for path, mode in rules]
+    writable = {real for real, _, mode in traced if mode is Mode.WRITE}
+    wanted: dict[Path, Mode] = {}
+    links: dict[Path, str] = {}
+    for real, passed, mode in traced:
+        if mode is Mode.HIDDEN or all(writable.isdisjoint(link.parents) for link in passed):
+            wanted[real] = mode
+            links |= {} if mode is Mode.HIDDEN else passed
+    paths: dict[Path, Mode] = {}
+    for path in sorted(wanted, key=lambda path: path.parts):
+        if wanted[path] is not _mode_of(path, paths) and os.path.exists(path):
+            paths[path] = wanted[path]
+    return paths, {link: target for link, target in links.items() if _mode_of(link, paths) is Mode.HIDDEN}
+
+
+def _mode_of(path: Path, paths: Mapping[Path, Mode]) -> Mode:
+    return next((paths[above] for above in (path, *path.parents) if above in paths), Mode.HIDDEN)
+
+
+def _trace(path: Path) -> tuple[Path, dict[Path, str]]:
+    """Resolve an absolute path, and also return the symbolic links on the way with their targets."""
+    real, rest, links = "/", list(path.parts[1:]), {}
+    followed = 0
+    while rest and followed <= LINKS_MAX:
+        step = os.path.normpath(os.path.join(real, rest.pop(0)))
+        try:
+            links[Path(step)] = target = os.readlink(step)
+        except OSError:
+            real = step
+        else:
+            rest[:0] = Path(target).parts
+            followed += 1
+    return Path(real), links

@@ -1,0 +1,64 @@
+"""Choose the backend for a `[sandbox]` section."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.swarm import config
+from tessera.swarm.sandbox.backend import Backend
+from tessera.swarm.sandbox.bubblewrap import Bubblewrap
+
+BACKENDS: Final[tuple[type[Backend], ...]] = (Bubblewrap,)  # in order of preference
+
+
+class Sandbox:
+    """A backend that is known to work on this machine.
+
+    Attributes:
+        secrets: The paths that no setting can reveal, in addition to Tessera's state directory.
+    """
+
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
+        self.settings = backend.settings
+        self.secrets: list[Path] = []
+        if key_file := os.environ.get("TESSERA_KEY_FILE"):
+            self.hide([Path(key_file)])
+
+    @classmethod
+    def open(cls, settings: config.Sandbox | None, say: Callable[[str], object]) -> Sandbox | None:
+        """Return the sandbox that the settings request, or None if they request none.
+
+        Raise `InvalidRequest` if this machine cannot enforce them.
+        """
+        if settings is None or not settings.enabled:
+            return None
+        problems = []
+        for kind in BACKENDS:
+            if settings.backend in ("auto", kind.name):
+                backend = kind(settings, say)
+                if (problem := backend.problem()) is None:
+                    return cls(backend)
+                problems.append(f"  {kind.name}: {problem}\n")
+        raise InvalidRequest(
+            f"the sandbox is not available on this machine:\n{''.join(problems)}"
+            "To run agents with all of your own permissions instead, set `enabled = false` under [sandbox]."
+        )
+
+    def hide(self, paths: Iterable[Path]) -> None:
+        """Keep files such as the store out of every sandbox, even if their directory is readable."""
+        self.secrets += [path.absolute() for path in paths]
+
+    def describe(self) -> list[str]:
+        """Return one short sentence for each thing that is enforced, and for each exception to it."""
+        settings = self.settings
+        exceptions = {"readable": settings.read, "writable": settings.write, "passed in": settings.env}
+        return [
+            *self.backend.describe(),
+            "Environment: only locale, toolchain and model variables are passed in.",
+            *(f"Also {how}: {', '.join(names)}." for how, names in exceptions.items() if names),
+        ]

@@ -1,0 +1,111 @@
+"""Find the programs and libraries that commands need to read, and the credentials that lie among them."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+import tessera
+
+SYSTEM: Final = (
+    *("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/etc", "/opt", "/sys"),
+    *("/nix", "/gnu", "/snap", "/home/linuxbrew/.linuxbrew", "/run/current-system"),
+    *("/var/lib/gems", "/var/cache/fontconfig", "/etc/resolv.conf"),  # the last is often a link into /run
+)
+# Version managers and user-level installations, relative to the home directory.
+IN_HOME: Final = (
+    *(
+        ".pyenv",
+        ".rbenv",
+        ".nodenv",
+        ".goenv",
+        ".nvm",
+        ".volta",
+        ".asdf",
+        ".rustup",
+        ".ghcup",
+        ".nix-profile",
+    ),
+    *(".sdkman/candidates", ".cargo/bin", ".bun/bin", ".deno/bin", "go/bin", ".cache/ms-playwright"),
+    *(".local/bin", ".local/lib", ".local/pipx/venvs", ".local/pipx/shared", ".tool-versions"),
+    *(".local/share/pipx/venvs", ".local/share/pipx/shared", ".local/share/pypoetry/venv"),
+    *(".local/share/uv/python", ".local/share/uv/tools", ".local/share/mise", ".local/share/fnm"),
+)
+# Variables whose value is an installation or a file of certificates.
+LOCATIONS: Final = (
+    *("PYENV_ROOT", "RBENV_ROOT", "NVM_DIR", "VOLTA_HOME", "ASDF_DIR", "ASDF_DATA_DIR", "MISE_DATA_DIR"),
+    *("RUSTUP_HOME", "GOROOT", "JAVA_HOME", "DOTNET_ROOT", "VIRTUAL_ENV", "CONDA_PREFIX"),
+    *("PLAYWRIGHT_BROWSERS_PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "NIX_SSL_CERT_FILE", "CURL_CA_BUNDLE"),
+    *("REQUESTS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "GIT_SSL_CAINFO", "PIP_CERT"),
+)
+# These stay hidden if the user makes the home directory readable. Naming one under `read` reveals it.
+CREDENTIALS: Final = (
+    *(".ssh", ".gnupg", ".netrc", ".git-credentials", ".aws", ".azure", ".kube", ".docker", ".pgpass"),
+    *(".config/gcloud", ".config/gh", ".config/glab-cli", ".config/tea", ".config/git/credentials"),
+    *(".npmrc", ".pypirc", ".cargo/credentials", ".cargo/credentials.toml", ".local/share/keyrings"),
+)
+_PREFIX_SIGNS: Final = ("lib", "libexec", "pyvenv.cfg", "conda-meta")
+_SYSTEM_PROGRAMS: Final = ("/usr/bin", "/usr/sbin", "/bin", "/sbin")
+
+
+def find(env: Mapping[str, str], home: Path, state: Path) -> list[Path]:
+    """Return the paths that the tools in an environment need. Paths in Tessera's `state` are ignored."""
+    named = [*env.get("PATH", "").split(os.pathsep), *(env.get(name, "") for name in LOCATIONS)]
+    paths = [Path(path) for path in named if os.path.isabs(path) and not Path(path).is_relative_to(state)]
+    return [path for path in _find(tuple(paths), home) if not home.is_relative_to(path)]
+
+
+@cache
+def _find(named: tuple[Path, ...], home: Path) -> list[Path]:
+    found = [*map(Path, (*SYSTEM, sys.prefix, sys.base_prefix)), Path(tessera.__file__).parent]
+    found += [home / name for name in IN_HOME]
+    for path in named:
+        found += [path, _installation(path, home)]
+        if str(path) not in _SYSTEM_PROGRAMS:
+            found += [needed for link in _links_in(path) for needed in of_program(link, home)]
+    return [path for path in dict.fromkeys(found) if os.path.exists(path)]
+
+
+def of_program(program: Path, home: Path) -> list[Path]:
+    """Return the paths that an executable file needs: itself, and the installation that it belongs to."""
+    directory = program.resolve().parent
+    installation = _installation(directory, home)
+    return [program] if installation == directory else [program, installation]
+
+
+def _installation(directory: Path, home: Path) -> Path:
+    """Return the installation that a directory of programs belongs to, or else that directory."""
+    if "node_modules" in directory.parts:
+        return Path(*directory.parts[: directory.parts.index("node_modules") + 1])
+    prefix = directory.parent
+    is_general = home.is_relative_to(prefix) or prefix == home / ".local" or os.path.lexists(prefix / ".git")
+    is_prefix = directory.name == "bin" and any(os.path.exists(prefix / name) for name in _PREFIX_SIGNS)
+    return prefix if is_prefix and not is_general else directory
+
+
+def _links_in(directory: Path) -> Iterator[Path]:
+    """Yield the symbolic links to executable files in a directory."""
+    with suppress(OSError), os.scandir(directory) as entries:
+        for entry in entries:
+            if entry.is_symlink() and os.path.isfile(entry) and os.access(entry, os.X_OK):
+                yield Path(entry)
+
+
+@cache
+def system_secrets(directory: str = "/etc") -> list[Path]:
+    """Return what this user can read in a directory although others cannot, such as /etc/shadow for root."""
+    found = []
+    with suppress(OSError), os.scandir(directory) as entries:
+        for entry in entries:
+            mode = entry.stat(follow_symlinks=False).st_mode
+            if not mode & stat.S_IROTH and os.access(entry, os.R_OK):
+                found.append(Path(entry))
+            elif stat.S_ISDIR(mode):
+                found += system_secrets(entry.path)
+    return found
