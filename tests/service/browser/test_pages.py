@@ -28,6 +28,14 @@ SCHEMA = {
     },
     "required": ["ship"],
 }
+# Returns the requests that start. A refresh during the click's request would restore the previous notice.
+CLICK_AND_REFRESH = """(button) => {
+    const methods = [], send = window.fetch;
+    window.fetch = (url, options) => { methods.push(options.method || "GET"); return send(url, options); };
+    button.click();
+    document.dispatchEvent(new Event("visibilitychange"));
+    return methods;
+}"""
 VIEWPORTS: tuple[tuple[int, int, Literal["light", "dark"]], ...] = (
     (1_440, 1_000, "light"),
     (1_440, 1_000, "dark"),
@@ -120,7 +128,7 @@ def test_dead_tasks_can_be_inspected_and_requeued(service: RunningService, open_
     expect(failed).to_have_count(0)
     assert len(clicks) <= 6, clicks
     assert service.get("/v1/failures").json["failures"] == []
-    page.get_by_role("button", name="Undo").first.click()
+    assert page.get_by_role("button", name="Undo").first.evaluate(CLICK_AND_REFRESH) == ["POST"]
     expect(page.get_by_role("status").first).to_contain_text("3 tasks reverted.")
     expect(failed.get_by_role("listitem")).to_have_count(1)
 

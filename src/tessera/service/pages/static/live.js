@@ -8,6 +8,7 @@
   let paused = false;
   let etag = "";
   let pending = null;
+  let sending = 0; // forms in flight; a refresh of the old address could overwrite their result
   const setStatus = (text) => { if (status && status.textContent !== text) status.textContent = text; };
   const parts = (root) => root.querySelectorAll("[data-live]");
 
@@ -37,7 +38,7 @@
   const find = ([kind, name]) => [...document.querySelectorAll(kind)].find((node) => signature(node)[1] === name);
 
   async function refresh() {
-    if (paused || document.hidden || pending) return;
+    if (paused || document.hidden || pending || sending) return;
     pending = new AbortController();
     try {
       const response = await fetch(location.pathname + location.search, {
@@ -65,6 +66,7 @@
     const button = event.submitter;
     const fields = new URLSearchParams(new FormData(form, button));
     if (button) button.disabled = true;
+    sending += 1;
     try {
       const response = await fetch(form.action, { method: "POST", body: fields, cache: "no-store" });
       const url = new URL(response.url);
@@ -83,6 +85,7 @@
     } catch {
       setStatus("Cannot reach the service. Your change may not have been saved.");
     } finally {
+      sending -= 1;
       if (button) button.disabled = false;
     }
   }
