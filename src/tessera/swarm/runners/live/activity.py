@@ -4,21 +4,14 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.runners.live.terminal import Terminal
 from tessera.wake.message_text import mentioned
 from tessera.wake.sessions.session import Session, Status
-
-GREETING: Final = (
-    "I started this session with Tessera. It sends you my tasks as messages that begin with the words"
-    " Tessera wake in brackets. Follow the instructions in each of them."
-)
 
 
 @dataclass
@@ -26,6 +19,7 @@ class Activity:
     """A session's state. Tokens and cost accumulate, even when the user starts a new conversation."""
 
     status: Status = "unknown"
+    conversation: str = ""  # the program's id of the current conversation, if there is one
     wakes: set[str] = field(default_factory=set)  # the ids of the wakes that reached the model
     final_message: str = ""  # the model's text since the last prompt or tool call
     error: str = ""  # the error that ended or is delaying the last turn
@@ -46,31 +40,24 @@ class Activity:
         self.final_message = self.error = ""
 
 
-@dataclass(frozen=True)
-class LaunchOptions:
-    """The options of a session's program. None of them is written to the user's settings."""
+class Screen(Protocol):
+    """What a program's terminal shows."""
 
-    checkout: Checkout
-    scratch: Path
-    worktree: Path
-    caches: Sequence[str]  # directories outside the worktree that builds write to
-    tools: Sequence[str]  # the command of the MCP server
-    tools_env: Mapping[str, str]
-    allow: Sequence[str]
-    mode: str | None
-    model: str | None
-
-
-class LiveProgram(Protocol):
-    """One run of an agent program in a terminal."""
-
-    def __init__(self, options: LaunchOptions) -> None: ...
-
-    def command(self) -> tuple[list[str], dict[str, str]]:
-        """Return the program's command line and its additional environment variables."""
+    def title(self) -> str:
+        """Return the terminal title that the program has set."""
         ...
 
-    def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
+    def is_drawn(self) -> bool:
+        """Return True if the screen has more than one line of text."""
+        ...
+
+
+class ActivityReader(Protocol):
+    """Follows one run of an agent program."""
+
+    def __init__(self, output: Path) -> None: ...
+
+    def read(self, session: Session, screen: Screen, activity: Activity) -> None:
         """Update `activity` with what has happened since the previous call."""
         ...
 

@@ -3,60 +3,29 @@
 from __future__ import annotations
 
 import json
-import shlex
-import sys
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
-from tessera.agent_programs.claude import CLAUDE
-from tessera.swarm.runners.live import claude_hook
-from tessera.swarm.runners.live.activity import GREETING, Activity, JsonLinesTail, LaunchOptions
-from tessera.swarm.runners.live.terminal import Terminal
-from tessera.swarm.runners.permissions import TOOL_SERVER
+from tessera.swarm.runners.live.activity import Activity, JsonLinesTail, Screen
 from tessera.triage.costs import TOKENS
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
+
+STATUS_LINE: Final = "status-line.json"
 
 
 class Claude:
     """One run of Claude Code."""
 
-    def __init__(self, options: LaunchOptions) -> None:
-        self._options = options
-        self._status_line = options.scratch / "status-line.json"
-        self._status_line.unlink(missing_ok=True)
+    def __init__(self, output: Path) -> None:
+        self._status_line = output / STATUS_LINE
         self._lines = JsonLinesTail()
         self._counted: dict[str, Counter[str]] = {}  # by message id, since a message spans several lines
         self._usd = 0.0
 
-    def command(self) -> tuple[list[str], dict[str, str]]:
-        """Return a command with Tessera's tools and a hook that applies the `allow` rules."""
-        options = self._options
-        hook = [sys.executable, "-P", "-m", claude_hook.__name__, str(options.worktree), *options.allow]
-        settings = {
-            "hooks": {"PermissionRequest": [{"hooks": [{"type": "command", "command": shlex.join(hook)}]}]},
-            "statusLine": {"type": "command", "command": f"cat > {shlex.quote(str(self._status_line))}"},
-            "disabledMcpjsonServers": ["tessera"],  # added by `tessera mcp install`; it would cause a prompt
-        }
-        server = {"command": options.tools[0], "args": options.tools[1:], "env": options.tools_env}
-        tools = options.scratch / "tools.json"
-        tools.write_text(json.dumps({"mcpServers": {TOOL_SERVER: server}}))
-        return [
-            "claude",
-            "--settings",
-            json.dumps(settings),
-            "--mcp-config",
-            str(tools),
-            "--permission-mode",
-            options.mode or "default",
-            "--append-system-prompt",
-            GREETING,
-            *CLAUDE.model_arguments(options.model),
-        ], {}
-
-    def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
+    def read(self, session: Session, screen: Screen, activity: Activity) -> None:
         """Read the new transcript lines. Those of subagents contribute only their token counts."""
         current = next(
             (found for found in claude.find([Path(session.home)]) if found.pid == session.pid), None

@@ -8,56 +8,23 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from tessera.agent_programs.codex import CODEX
-from tessera.swarm.runners.live.activity import GREETING, Activity, JsonLinesTail, LaunchOptions
-from tessera.swarm.runners.live.terminal import Terminal
-from tessera.swarm.runners.permissions import TOOL_SERVER
-from tessera.swarm.workspace import agent_settings
+from tessera.swarm.runners.live.activity import Activity, JsonLinesTail, Screen
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session, Status
 
-_DEFAULT_SANDBOX: Final = "workspace-write"
 _PROMPT_TITLE: Final = "Action Required"
 
 
 class Codex:
-    """One run of Codex. It runs without its daemon, which would outlive the session."""
+    """One run of Codex."""
 
-    def __init__(self, options: LaunchOptions) -> None:
-        self._options = options
+    def __init__(self, output: Path) -> None:
         self._lines = JsonLinesTail()
         self._status: Status = "unknown"
         self._paths: dict[str, Path | None] = {}  # by conversation
         self._counted: dict[str, Counter[str]] = {}
 
-    def command(self) -> tuple[list[str], dict[str, str]]:
-        """Return a command with Tessera's tools and a first message, without which Codex accepts no wake."""
-        options = self._options
-        server = {
-            "command": options.tools[0],
-            "args": options.tools[1:],
-            "env_vars": list(options.tools_env),
-            "default_tools_approval_mode": "approve",
-        }
-        table = ", ".join(
-            f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in server.items()
-        )
-        sandbox = options.mode or _DEFAULT_SANDBOX
-        writable = options.caches if sandbox == _DEFAULT_SANDBOX else ()
-        return [
-            "codex",
-            "--no-daemon",
-            "--sandbox",
-            sandbox,
-            *(f"--add-dir={directory}" for directory in writable),
-            "--config",
-            f"mcp_servers.{TOOL_SERVER}={{{table}}}",
-            *CODEX.model_arguments(options.model),
-            *agent_settings.trust_arguments(CODEX.name, options.checkout, options.worktree),
-            f"{GREETING} For now, only say that you are ready.",
-        ], dict(options.tools_env)
-
-    def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
+    def read(self, session: Session, screen: Screen, activity: Activity) -> None:
         """Read the new transcript lines. A conversation has no transcript until its first message."""
         name = session.session_id
         path = self._paths[name] = self._paths.get(name) or codex.transcript(Path(session.home), name)
@@ -67,7 +34,7 @@ class Codex:
         for line in self._lines.read(path):
             self._apply(name, line.get("payload"), activity)
         activity.status = (
-            "blocked" if self._status == "busy" and _PROMPT_TITLE in terminal.title() else self._status
+            "blocked" if self._status == "busy" and _PROMPT_TITLE in screen.title() else self._status
         )
 
     def _apply(self, conversation: str, event: Any, activity: Activity) -> None:

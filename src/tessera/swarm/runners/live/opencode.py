@@ -2,45 +2,28 @@
 
 from __future__ import annotations
 
-import json
-import os
 from collections import Counter
+from pathlib import Path
 from typing import Any, Final
 
-from tessera.agent_programs.opencode import OPENCODE
-from tessera.swarm.runners.live.activity import Activity, LaunchOptions
-from tessera.swarm.runners.live.terminal import Terminal
-from tessera.swarm.runners.permissions import TOOL_SERVER
+from tessera.swarm.runners.live.activity import Activity, Screen
 from tessera.wake.sessions import opencode
 from tessera.wake.sessions.session import Session
 
 RETRIES: Final = 2  # an error from the model is reported after this many retries
-_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"
 _INTERRUPTED: Final = "MessageAbortedError"
 
 
 class Opencode:
     """One run of opencode."""
 
-    def __init__(self, options: LaunchOptions) -> None:
-        self._options = options
+    def __init__(self, output: Path) -> None:
         self._counted: set[str] = set()
         self._is_drawn = False
 
-    def command(self) -> tuple[list[str], dict[str, str]]:
-        """Return a command with Tessera's tools, and a password that keeps other users off the server."""
-        options = self._options
-        password = os.environ.setdefault(opencode.SERVER_KEY, os.urandom(16).hex())
-        settings = json.loads(os.environ.get(_SETTINGS) or "{}")
-        server = {"type": "local", "command": options.tools, "environment": options.tools_env}
-        settings.setdefault("mcp", {})[TOOL_SERVER] = server
-        agent = ("--agent", options.mode) if options.mode else ()
-        command = ["opencode", "--port", "0", *agent, *OPENCODE.model_arguments(options.model)]
-        return command, {_SETTINGS: json.dumps(settings), opencode.SERVER_KEY: password}
-
-    def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
+    def read(self, session: Session, screen: Screen, activity: Activity) -> None:
         """Read the latest messages, and count the usage of each only once."""
-        self._is_drawn = self._is_drawn or "\n" in terminal.last_lines(2)
+        self._is_drawn = self._is_drawn or screen.is_drawn()
         if not self._is_drawn:  # the server is ready earlier, but the screen would miss the conversation
             return
         activity.status, messages = opencode.last_messages(session)

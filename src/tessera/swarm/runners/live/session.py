@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
-import os
 import shutil
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final
 
 from tessera import agent_programs
@@ -19,20 +19,15 @@ from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.runners import commit_check
 from tessera.swarm.runners.handler import SCRATCH_PREFIX, Settings
 from tessera.swarm.runners.live import listing
-from tessera.swarm.runners.live.activity import Activity, LaunchOptions, LiveProgram
-from tessera.swarm.runners.live.claude import Claude
-from tessera.swarm.runners.live.codex import Codex
-from tessera.swarm.runners.live.opencode import Opencode
+from tessera.swarm.runners.live.activity import Activity
+from tessera.swarm.runners.live.inbox import Inbox
+from tessera.swarm.runners.live.launch import COMMANDS, LaunchOptions
 from tessera.swarm.runners.live.terminal import Terminal
 from tessera.swarm.runners.programs import tool_server
 from tessera.swarm.workspace import caches, strays
 from tessera.swarm.workspace.workspaces import SetupFailed
-from tessera.wake import message_text, states
-from tessera.wake.sessions import running_programs
-from tessera.wake.sessions.programs import PROGRAMS as INBOXES
-from tessera.wake.sessions.session import Session
+from tessera.wake import message_text
 
-PROGRAMS: Final[Mapping[str, type[LiveProgram]]] = {"claude": Claude, "codex": Codex, "opencode": Opencode}
 SEARCH_SECONDS: Final = 10  # between searches for the current conversation, which the user can replace
 # These are set if Tessera itself was started by an agent.
 _NOT_INHERITED: Final = (
@@ -43,8 +38,8 @@ _NOT_INHERITED: Final = (
 
 def check(program: str) -> None:
     """Raise `InvalidRequest` if a program cannot run as a live session on this machine."""
-    if program not in PROGRAMS:
-        raise InvalidRequest(f"{program!r} cannot be a live session: use one of {', '.join(PROGRAMS)}")
+    if program not in COMMANDS:
+        raise InvalidRequest(f"{program!r} cannot be a live session: use one of {', '.join(COMMANDS)}")
     for needed in (program, "tmux"):
         if shutil.which(needed) is None:
             raise InvalidRequest(f"{needed} is not installed, or not in the PATH: a live session needs it")
@@ -80,6 +75,7 @@ class LiveSession:
         self._options = LaunchOptions(
             checkout=repository.checkout,
             scratch=self.scratch,
+            output=self.scratch / "output",
             worktree=self.worktree.path,
             caches=list(caches.environment(repository.clone.state, spec.workspace.caches).values()),
             tools=tools,
@@ -88,8 +84,7 @@ class LiveSession:
             mode=spec.agents.mode,
             model=spec.agents.model,
         )
-        self._run = PROGRAMS[self.program](self._options)
-        self._conversation: Session | None = None
+        self._inbox: Inbox | None = None
         self._search_at_us = 0
         self._polling = threading.Lock()
         repository.checkout.control_path()
@@ -98,7 +93,7 @@ class LiveSession:
     @property
     def conversation(self) -> str:
         """The program's id of the current conversation, or the session's name if there is none."""
-        return self.name if self._conversation is None else self._conversation.session_id
+        return self.activity.conversation or self.name
 
     def start(self, should_stop: Callable[[], bool]) -> None:
         """Start the program in a new, prepared worktree.
@@ -115,13 +110,16 @@ class LiveSession:
             settings.workspaces.prepare(self.worktree, env=env, should_stop=should_stop)
         except SetupFailed as failure:  # it is tried again for each task, and blocks the task if it fails
             settings.say(f"warning: {self.name}: {failure}")
-        self._run, self.activity = PROGRAMS[self.program](self._options), Activity()
-        (program, *arguments), program_env = self._run.command()
+        self.activity = Activity()
+        shutil.rmtree(self._options.output, ignore_errors=True)
+        self._options.output.mkdir(exist_ok=True)
+        (program, *arguments), program_env = COMMANDS[self.program](self._options)
         launcher = settings.workspaces.launcher(self.worktree)
         env |= {**settings.store_env, **program_env}
         env |= commit_check.environment(self.worktree, self.scratch / "hooks", launcher.environment())
         command = [shutil.which(program) or program, *arguments]
         self.terminal.start(self.name, command, launcher, env, unset=_NOT_INHERITED)
+        self._inbox = Inbox(self.program, self._options.output, self.terminal.pid)
 
     def poll(self, *, search: bool = False) -> Activity:
         """Return the session's current activity. Its status is "unknown" until the program is ready.
@@ -130,25 +128,23 @@ class LiveSession:
         """
         with self._polling:
             now_us = self._settings.runtime.elapsed_us()
-            if search or self._conversation is None or now_us >= self._search_at_us:
-                self._conversation = self._find_conversation()
+            if search := search or now_us >= self._search_at_us:
                 self._search_at_us = now_us + SEARCH_SECONDS * SECOND_US
-            if self._conversation is None:
+            if (inbox := self._inbox) is None:
                 self.activity.status = "unknown"
             else:
-                self._run.read(self._conversation, self.terminal, self.activity)
+                self.activity = inbox.poll(self.terminal, search)
             return self.activity
 
     async def wake(self, text: str) -> str | None:
         """Deliver a message to the program's inbox. Return the wake's id, or None if it was not accepted."""
-        if self._conversation is None:
+        if (inbox := self._inbox) is None or not self.activity.conversation:
             return None
         wake = f"m_{hashlib.sha256(self._settings.runtime.new_id('').encode()).hexdigest()[:16]}"
         message = f"{message_text.head(wake)}]\n{text}"
-        result = await INBOXES[self.program].deliver(self._conversation, wake, message)
-        if result.outcome in (states.WRITTEN, states.STAGED):
+        if (reason := await asyncio.to_thread(inbox.deliver, wake, message)) is None:
             return wake
-        self._settings.say(f"could not wake {self.name}: {result.reason}")
+        self._settings.say(f"could not wake {self.name}: {reason}")
         return None
 
     def wait_for_user(self, action: str) -> None:
@@ -163,7 +159,7 @@ class LiveSession:
         """Terminate the program and every process that it started."""
         self.terminal.close()
         self._settings.workspaces.launcher(self.worktree).end_processes()
-        self._conversation = None
+        self._inbox = None
 
     def close(self) -> None:
         """Stop the program and remove its worktree. Uncommitted files are saved on a branch."""
@@ -194,12 +190,3 @@ class LiveSession:
             self._settings.workspaces.remove(self.worktree, f"Unfinished work in the session {self.name}")
         except (GitError, OSError) as error:
             self._settings.say(f"warning: kept the worktree {self.worktree.path}: {error}")
-
-    def _find_conversation(self) -> Session | None:
-        inbox = INBOXES[self.program]
-        known_pid = self._conversation and self._conversation.pid  # tried first, as `ancestry` is slow
-        sessions = inbox.find([inbox.home_of(os.environ)])
-        for session in sorted(sessions, key=lambda session: session.pid != known_pid):
-            if not session.trouble and self.terminal.pid in running_programs.ancestry(session.pid):
-                return session
-        return None

@@ -95,6 +95,10 @@ class Terminal:
         """Return the terminal title that the program has set."""
         return self._tmux("display-message", "-p", "#{pane_title}")
 
+    def is_drawn(self) -> bool:
+        """Return True if the screen has more than one line of text."""
+        return "\n" in self.last_lines(2)
+
     def last_lines(self, count: int) -> str:
         """Return the last `count` lines on the screen that contain text."""
         lines = self._tmux("capture-pane", "-p", "-S", "-5").splitlines()
