@@ -10,6 +10,7 @@ import pytest
 
 from tessera.swarm import blockers
 from tessera.swarm.landing import tasks
+from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 
@@ -18,7 +19,7 @@ PLAIN = ("work", "fixes", "--worker", "w", "--land", "--once", "--worktree", "--
 LAND = ("land", "fixes", "--worker", "l", "--into", "main", "--once")
 
 
-def test_branches_land_or_are_sent_back(project: Project) -> None:
+def test_branches_land_or_are_sent_back(project: Project, cli: InProcess) -> None:
     """A conflict or a failed check becomes a task whose agent starts from the work and fixes it.
 
     A branch that touches the user's uncommitted changes waits, without delaying the others.
@@ -28,7 +29,7 @@ def test_branches_land_or_are_sent_back(project: Project) -> None:
     project.task("second", "write a.txt second", alone=["path:a.txt"])
     project.task("breaks", "break broken")
     project.task("readme", "write README landed")
-    project.run(*WORK, "--drain")
+    cli.run(*WORK, "--drain")
     project.write("README", "My own words.")
 
     with project.start("land", "fixes", "--worker", "l", "--check", "test ! -e broken") as lander:
@@ -49,7 +50,7 @@ def test_branches_land_or_are_sent_back(project: Project) -> None:
         assert (project.path / "README").read_text() == "My own words.\n"
         project.git("checkout", "--quiet", "README")
 
-        project.run(*WORK, "--drain")
+        cli.run(*WORK, "--drain")
         again = [f"land:again1:{name}" for name in ("second", "breaks")]
         until(lambda: all(project.outputs(name) for name in [*again, "land:readme"]), "all to land")
         assert project.store.task("land:again1:second").brief["alone"] == ["path:a.txt"]
@@ -64,15 +65,15 @@ def test_branches_land_or_are_sent_back(project: Project) -> None:
     assert (project.files(), project.status(), project.branches()) == (["README", "a.txt"], [], ["main"])
 
 
-def test_a_check_that_fails_without_the_branch_costs_no_agent_turn(project: Project) -> None:
+def test_a_check_that_fails_without_the_branch_costs_no_agent_turn(project: Project, cli: InProcess) -> None:
     """A person is asked instead, and any answer sends the task back."""
     land = (*LAND, "--check", "cat missing")
-    finished(project)
+    finished(project, cli)
     project.write("a.txt", "In the way, which is reported first.")
-    project.run(*land)
+    cli.run(*land)
     (project.path / "a.txt").unlink()
     project.store.edit_tasks(["land:a"], delay_seconds=0)
-    project.run(*land)
+    cli.run(*land)
     (question,) = project.store.questions(open=True).questions
     assert "fails on main, even without this branch" in question.question
     assert "cat: missing" in question.question
@@ -80,25 +81,27 @@ def test_a_check_that_fails_without_the_branch_costs_no_agent_turn(project: Proj
 
     project.store.answer(question.question_id, "Try again")
     project.store.edit_tasks(["land:a"], delay_seconds=0)
-    project.run(*land)
+    cli.run(*land)
     assert project.outputs("land:a")[0]["sent_back_as"] == "again1:a"
 
 
-def test_a_branch_that_changes_the_targets_failure_gets_one_more_try(project: Project) -> None:
+def test_a_branch_that_changes_the_targets_failure_gets_one_more_try(
+    project: Project, cli: InProcess
+) -> None:
     """Making the check pass may be its task."""
     land = (*LAND, "--check", "cat a.txt && cat missing")
-    finished(project)
-    project.run(*land)
+    finished(project, cli)
+    cli.run(*land)
     assert project.outputs("land:a")[0]["sent_back_as"] == "again1:a"
 
-    project.run(*PLAIN, "touch", "b.txt")
-    project.run(*land)
+    cli.run(*PLAIN, "touch", "b.txt")
+    cli.run(*land)
     (question,) = project.store.questions(open=True).questions
     assert (question.task_id, blockers.kind_of(question)) == ("land:again1:a", blockers.Kind.TARGET_FAILS)
 
 
 def test_questions_and_failed_pushes_of_an_earlier_release_are_closed(
-    project: Project, tmp_path: Path
+    project: Project, cli: InProcess, tmp_path: Path
 ) -> None:
     """That release identified both by their text."""
     project.git("clone", "--quiet", "--bare", ".", str(tmp_path / "remote"))
@@ -109,14 +112,14 @@ def test_questions_and_failed_pushes_of_an_earlier_release_are_closed(
     lease = store.claim("fixes.landing", "old")
     error = "tessera/old/1 has landed in main, but origin has not taken it: rejected"
     store.submit(lease.task_id, lease.fencing_token, None, "key", ok=False, error=error)
-    finished(project)
+    finished(project, cli)
     lease = store.claim("fixes.landing", "old")
     store.ask(
         lease.task_id, lease.fencing_token, "It cannot land. Can you mend that? Then it lands by itself."
     )
     store.release(lease.task_id, lease.fencing_token)
 
-    project.run(*LAND, "--push", "origin")
+    cli.run(*LAND, "--push", "origin")
 
     assert (store.failures(), store.questions(open=True).questions) == ([], [])
 
@@ -131,82 +134,84 @@ def test_questions_and_failed_pushes_of_an_earlier_release_are_closed(
     ids=["bisect", "ignored file", "no check"],
 )
 def test_a_blocked_branch_waits(
-    project: Project, tmp_path: Path, obstacle: str, message: str, remedy: str
+    project: Project, cli: InProcess, tmp_path: Path, obstacle: str, message: str, remedy: str
 ) -> None:
     """A person is asked, no agent is involved, and the branch lands once the problem is fixed."""
     (tmp_path / "check").touch(0o700)
-    finished(project)
+    finished(project, cli)
     before, land = project.git("rev-parse", "main"), (*LAND, "--check", str(tmp_path / "check"))
     subprocess.run(obstacle, shell=True, cwd=project.path, env=project.env, capture_output=True, check=False)
-    project.run(*land)
+    cli.run(*land)
     (question,) = project.store.questions(open=True).questions
     assert message in question.question
     assert project.git("rev-parse", "main") == before
 
     subprocess.run(remedy, shell=True, cwd=project.path, env=project.env, check=True)
-    project.run("tasks", "edit", "land:a", "--delay", "0")
-    project.run(*land)
+    cli.run("tasks", "edit", "land:a", "--delay", "0")
+    cli.run(*land)
     assert project.holds("main:a.txt")
     assert project.store.question(question.question_id).answered_at is not None
 
 
 @pytest.mark.parametrize("answer", ["allow", "refuse"])
-def test_work_that_started_on_another_branch_needs_approval(project: Project, answer: str) -> None:
+def test_work_that_started_on_another_branch_needs_approval(
+    project: Project, cli: InProcess, answer: str
+) -> None:
     """The commits of that branch would land with it, so a person is asked."""
     project.git("switch", "--quiet", "--create", "feature")
     project.commit("unfinished", "Not for main.")
-    finished(project)
+    finished(project, cli)
     project.git("switch", "--quiet", "main")
-    assert "Change unfinished" in project.run(*LAND)
+    assert "Change unfinished" in cli.run(*LAND)
     project.store.resume("land:a", answer)
-    project.run(*LAND)
+    cli.run(*LAND)
     assert project.holds("main:unfinished") == (answer == "allow")
     assert project.holds("tessera/a/1") == (answer == "refuse")
 
 
-def test_work_that_builds_on_another_branch_needs_approval(project: Project) -> None:
+def test_work_that_builds_on_another_branch_needs_approval(project: Project, cli: InProcess) -> None:
     """The task started from the target, but its dependency brought in the other branch."""
     project.git("switch", "--quiet", "--create", "feature")
     project.commit("unfinished", "Not for main.")
-    finished(project)
+    finished(project, cli)
     project.git("switch", "--quiet", "main")
     project.store.cancel("land:a", "Not wanted.")
     project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", depends_on=["a"])
-    project.run(*PLAIN, "touch", "b.txt")
-    assert "Change unfinished" in project.run(*LAND)
+    cli.run(*PLAIN, "touch", "b.txt")
+    assert "Change unfinished" in cli.run(*LAND)
     assert not project.holds("main:unfinished")
 
 
-def test_the_files_of_a_dependency_are_not_counted_again(project: Project) -> None:
-    finished(project)
+def test_the_files_of_a_dependency_are_not_counted_again(project: Project, cli: InProcess) -> None:
+    finished(project, cli)
     project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", title="Do b", depends_on=["a"])
-    project.run(*PLAIN, "touch", "b.txt")
-    assert "landed: Do a (1 file)" in project.run(*LAND)
-    assert "landed: Do b (1 file)" in project.run(*LAND)
+    cli.run(*PLAIN, "touch", "b.txt")
+    assert "landed: Do a (1 file)" in cli.run(*LAND)
+    assert "landed: Do b (1 file)" in cli.run(*LAND)
 
 
-def test_a_commit_that_the_user_resets_during_the_check_stays_away(project: Project) -> None:
-    finished(project)
+def test_a_commit_that_the_user_resets_during_the_check_stays_away(project: Project, cli: InProcess) -> None:
+    finished(project, cli)
     before = project.git("rev-parse", "main")
     project.commit("secret", "A key.")
-    project.run(*LAND, "--check", f"git -C {project.path} update-ref HEAD {before}")
+    cli.run(*LAND, "--check", f"git -C {project.path} update-ref HEAD {before}")
     project.user.record()
     assert project.files() == ["README", "a.txt"]
 
 
-def test_hooks_see_no_unchecked_work(project: Project, tmp_path: Path) -> None:
+def test_hooks_see_no_unchecked_work(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """Hooks that run after a commit or merge may push or deploy."""
     for name in ("prepare-commit-msg", "post-commit", "post-merge"):
         hook = project.path / ".git" / "hooks" / name
         hook.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
         hook.chmod(0o700)
-    finished(project)
-    assert "sent back" in project.run(*LAND, "--check", "test ! -e a.txt")
+    finished(project, cli)
+    assert "sent back" in cli.run(*LAND, "--check", "test ! -e a.txt")
     assert not (tmp_path / "ran").exists()
 
 
 @pytest.mark.parametrize("directory", ["src", "."])
-def test_the_check_imports_the_merged_code(project: Project, directory: str) -> None:
+def test_the_check_imports_the_merged_code(project: Project, cli: InProcess, directory: str) -> None:
     """`pip install -e` points at the user's checkout. The test writes what setuptools writes for a layout."""
     (project.path / directory / "calc").mkdir(parents=True)
     project.commit(f"{directory}/calc/__init__.py", "SUM = 3")
@@ -220,54 +225,56 @@ def test_the_check_imports_the_merged_code(project: Project, directory: str) -> 
     check = f"{project.path}/.venv/bin/python -BP -c 'import calc; print(calc.SUM); exit(calc.SUM != 3)'"
     project.task("a")
 
-    project.run(*PLAIN, "sh", "-c", f"echo SUM = 0 > {directory}/calc/__init__.py; {check}; true")
-    project.run(*LAND, "--check", check)
+    cli.run(*PLAIN, "sh", "-c", f"echo SUM = 0 > {directory}/calc/__init__.py; {check}; true")
+    cli.run(*LAND, "--check", check)
 
     assert project.outputs("a")[0]["answer"].strip() == "0"
     assert "merged state:\n\n0\n" in project.outputs("land:a")[0]["why"]
 
 
-def test_submodules(project: Project, tmp_path: Path) -> None:
+def test_submodules(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """The check has submodules. Changes inside one are kept but do not land, nor does a private commit."""
     add_submodule(project, tmp_path)
-    finished(project)
-    project.run(*LAND, "--check", "test -e lib/README")
+    finished(project, cli)
+    cli.run(*LAND, "--check", "test -e lib/README")
     assert project.holds("main:a.txt")
 
     project.task("writes")
-    project.run(*PLAIN, "touch", "lib/new.txt", "b.txt")
+    cli.run(*PLAIN, "touch", "lib/new.txt", "b.txt")
     assert "lib is a submodule" in project.outputs("writes")[0]
     assert (project.worktree_path("writes+1") / "lib/new.txt").exists()
     project.store.cancel("writes", "It cannot land.")
 
     project.task("commits")
     commit = "git -C lib commit --allow-empty --message Mine"
-    project.run(*PLAIN, "sh", "-c", f"git submodule update && touch lib/built && {commit}")
-    assert "a submodule commit that cannot be fetched" in project.run(*LAND)
+    cli.run(*PLAIN, "sh", "-c", f"git submodule update && touch lib/built && {commit}")
+    assert "a submodule commit that cannot be fetched" in cli.run(*LAND)
 
 
-def test_the_check_without_the_branch_has_submodules(project: Project, tmp_path: Path) -> None:
+def test_the_check_without_the_branch_has_submodules(
+    project: Project, cli: InProcess, tmp_path: Path
+) -> None:
     """A branch that removes a submodule which the check needs goes back to its agent, not to a person."""
     add_submodule(project, tmp_path)
     project.task("a")
-    project.run(*PLAIN, "git", "rm", "lib")
-    assert "sent back" in project.run(*LAND, "--check", "test -e lib/README || exit 127")
+    cli.run(*PLAIN, "git", "rm", "lib")
+    assert "sent back" in cli.run(*LAND, "--check", "test -e lib/README || exit 127")
     assert project.store.questions().questions == []
 
 
-def test_files_that_git_ignores(project: Project) -> None:
+def test_files_that_git_ignores(project: Project, cli: InProcess) -> None:
     """The output mentions ignored files if a task wrote nothing else, or if the check cannot start."""
     project.commit(".gitignore", "tool")
     project.task("ignored")
-    assert "only files that git ignores, such as tool" in project.run(*PLAIN, "touch", "tool")
-    finished(project)
-    assert "no git-ignored files" in project.run(*LAND, "--check", "./tool")
+    assert "only files that git ignores, such as tool" in cli.run(*PLAIN, "touch", "tool")
+    finished(project, cli)
+    assert "no git-ignored files" in cli.run(*LAND, "--check", "./tool")
 
 
-def finished(project: Project) -> None:
+def finished(project: Project, cli: InProcess) -> None:
     """Finish a task `a`, whose branch then waits to land."""
     project.task("a")
-    project.run(*PLAIN, "touch", "a.txt")
+    cli.run(*PLAIN, "touch", "a.txt")
 
 
 def add_submodule(project: Project, directory: Path) -> None:
@@ -282,16 +289,16 @@ def add_submodule(project: Project, directory: Path) -> None:
     project.git("commit", "--message", "Add lib", "--", "lib", ".gitmodules")
 
 
-def test_a_requeued_landing_merges_its_branch(project: Project) -> None:
+def test_a_requeued_landing_merges_its_branch(project: Project, cli: InProcess) -> None:
     """The landing's successor still knows the commit of the task that it depends on."""
     project.store.define_queue("fixes.landing", max_attempts=1)
     project.task("first", "write a.txt first")
-    project.run(*WORK, "--drain")
+    cli.run(*WORK, "--drain")
     lease = project.store.claim("fixes.landing", "killed")
     project.store.submit(lease.task_id, lease.fencing_token, None, "died", ok=False, error="killed")
 
-    project.run("tasks", "requeue", "--yes")
-    project.run(*LAND)
+    cli.run("tasks", "requeue", "--yes")
+    cli.run(*LAND)
 
     assert project.git("show", "main:a.txt") == "first"
 
