@@ -18,6 +18,7 @@ from tessera.core.models import EffectClass, Name
 from tessera.core.text_decoding import decoded
 from tessera.core.toml_documents import parse_toml
 from tessera.swarm.runners.permissions import Rules
+from tessera.swarm.sandbox import hosts
 
 FILE: Final = "swarm.toml"
 DEFAULT_QUEUE: Final = "tasks"
@@ -126,6 +127,10 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
     write: tuple[NonBlank, ...] = ()
     env: tuple[NonBlank, ...] = ()  # names or globs of the variables to pass in
     wrapper: tuple[str, ...] = ()  # the user's own launcher, in place of a backend
+
+    def __post_init__(self) -> None:
+        for entry in () if isinstance(self.network, str) else self.network:
+            hosts.parse(entry)
 
 
 class Landing(Struct, frozen=True, forbid_unknown_fields=True):

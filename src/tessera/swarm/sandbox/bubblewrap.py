@@ -6,12 +6,15 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final
 
+from tessera.swarm import config
+from tessera.swarm.sandbox import entry
 from tessera.swarm.sandbox.backend import ENTRY, Backend, deferred
+from tessera.swarm.sandbox.network import Networks
 from tessera.swarm.sandbox.policy import Mode, Policy
 from tessera.swarm.workspace.launcher import Command
 
@@ -33,10 +36,15 @@ class Bubblewrap(Backend):
 
     name = "bubblewrap"
 
-    @cached_property
-    def _program(self) -> str | None:
+    def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
+        super().__init__(settings, say)
         found = shutil.which("bwrap")
-        return found and os.path.abspath(found)
+        self._program = found and os.path.abspath(found)
+        self._networks = Networks(self._program or "bwrap", say)
+
+    @cached_property
+    def _scopes_sockets(self) -> bool:
+        return entry.scope_abstract_sockets(apply=False)
 
     def problem(self) -> str | None:
         """Start an empty sandbox, because many systems forbid the namespaces that it needs."""
@@ -52,26 +60,43 @@ class Bubblewrap(Backend):
         if probe.returncode:
             cause = probe.stderr.decode(errors="replace").strip()
             return f"it does not start ({cause}): allow unprivileged user namespaces for {self._program}"
-        return None
+        return None if self.settings.network == "open" else self._networks.problem()
 
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
         """Return a command that mounts only the policy's paths."""
         assert self._program is not None
-        network = () if policy.hosts is None else ("--unshare-net",)
-        options = [*_ISOLATION, *network, *self._mounts(policy), "--chdir", str(policy.directory)]
-        return Command([*_IGNORING_SIGNALS, self._program, *options, "--", *ENTRY, *argv], deferred(env))
+        options = [*_ISOLATION, *self._mounts(policy), "--chdir", str(policy.directory)]
+        bwrap = [self._program, *options, "--", *ENTRY]
+        if policy.hosts is None:
+            scope = [entry.SCOPE_SOCKETS] if self._scopes_sockets else []
+            return Command([*_IGNORING_SIGNALS, *bwrap, *scope, *argv], deferred(env))
+        route = self._networks.route(policy.directory, policy.hosts)
+        return Command([*_IGNORING_SIGNALS, *route.prefix, *bwrap, *argv], deferred({**env, **route.env}))
+
+    def release(self, directory: Path) -> None:
+        """Stop the worktree's network."""
+        self._networks.release(directory)
 
     def describe(self) -> list[str]:
         """Return what the namespaces enforce."""
         return [
             "Files: only the workspace and caches are writable, and only the system and toolchains readable.",
             "Processes: others are invisible, and a task's processes end with it.",
+            self._describe_network(),
         ]
 
     def temporary_directory(self, policy: Policy) -> Path:
         """Return `TEMPORARY`, unless it would hold mount points, which a command could turn into links."""
         is_taken = any(path.is_relative_to(TEMPORARY) for path in (*policy.paths, *policy.links))
         return policy.temporary if is_taken or policy.mode_of(TEMPORARY) is not Mode.HIDDEN else TEMPORARY
+
+    def _describe_network(self) -> str:
+        network = self.settings.network
+        if network == "open":
+            sockets = "" if self._scopes_sockets else " and abstract Unix sockets"
+            return f"Network: open, including this machine's loopback ports{sockets}."
+        listed = "" if isinstance(network, str) or not network else f" and {', '.join(network)}"
+        return f"Network: only the agent's model{listed} can be reached."
 
     def _mounts(self, policy: Policy) -> Iterator[str]:
         covers = [path for path in policy.with_mode(Mode.HIDDEN) if path.is_dir()]

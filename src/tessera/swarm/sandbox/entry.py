@@ -8,10 +8,38 @@ import signal
 import sys
 
 DEFERRED = "TESSERA_DEFERRED_"  # see `backend.deferred`
+SCOPE_SOCKETS = "--scope-abstract-sockets"  # an option before the command
+_CREATE_RULESET, _RESTRICT_SELF = 444, 446  # Landlock's system calls
+_SCOPE_ABSTRACT_UNIX_SOCKET = 1
+
+
+def scope_abstract_sockets(*, apply: bool) -> bool:
+    """Block connections to abstract Unix sockets outside this process and its descendants.
+
+    Return False if the kernel cannot, which needs Landlock and Linux 6.12. Without `apply`, only check that.
+    """
+    import ctypes
+
+    syscall, word = ctypes.CDLL(None).syscall, ctypes.c_long
+    attributes = (ctypes.c_uint64 * 3)(0, 0, _SCOPE_ABSTRACT_UNIX_SOCKET)  # no file or TCP rules
+    ruleset = syscall(word(_CREATE_RULESET), attributes, word(ctypes.sizeof(attributes)), word(0))
+    if ruleset < 0:
+        return False
+    try:
+        return not apply or syscall(word(_RESTRICT_SELF), word(ruleset), word(0)) == 0
+    finally:
+        os.close(ruleset)
 
 
 def execute(argv: list[str]) -> int:
     """Replace this process with a command. If that fails, return the exit code that a shell would."""
+    if argv[0] == SCOPE_SOCKETS:
+        argv = argv[1:]
+        if not scope_abstract_sockets(apply=True):
+            sys.stderr.write(
+                f"cannot run {argv[0]} in the sandbox: Landlock did not block abstract sockets\n"
+            )
+            return 126
     for name in ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGPIPE", "SIGXFSZ"):
         signal.signal(getattr(signal, name), signal.SIG_DFL)
     env = {name.removeprefix(DEFERRED): value for name, value in os.environ.items()}

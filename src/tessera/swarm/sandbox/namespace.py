@@ -1,0 +1,90 @@
+"""A network namespace that several sandboxed commands can join, and in which the worker can listen.
+
+No process keeps the namespace alive. A short-lived one passes its file descriptors to the worker, so the
+namespace ends when the worker has closed them, or has exited, and the last command in it has ended.
+
+bubblewrap creates the namespace, because some systems let no other program create a user namespace.
+"""
+
+from __future__ import annotations
+
+import array
+import os
+import socket
+import subprocess
+from collections.abc import Sequence
+from typing import Final
+
+from tessera.swarm.sandbox.backend import PYTHON
+
+START_SECONDS: Final = 30.0
+# Sends its namespaces, and one socket for each address family in its arguments, through standard input.
+# It uses `_socket` because importing `socket` would double its run time.
+_SEND_DESCRIPTORS: Final = """
+import _socket, os, sys
+sockets = [_socket.socket(int(family)) for family in sys.argv[1:]]
+namespaces = [os.open("/proc/self/ns/" + kind, os.O_RDONLY) for kind in ("user", "net")]
+numbers = namespaces + [each.fileno() for each in sockets]
+rights = b"".join(number.to_bytes(4, sys.byteorder) for number in numbers)
+_socket.socket(fileno=0).sendmsg([b"."], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, rights)])
+"""
+
+
+class Namespace:
+    """A network with only a loopback interface. It is created by the first call of `sockets`."""
+
+    def __init__(self, bwrap: str, nsenter: str) -> None:
+        """The arguments are the absolute paths of these programs."""
+        self._nsenter = nsenter
+        self._create = [bwrap, "--unshare-user", "--unshare-net", "--dev-bind", "/", "/", "--"]
+        self._descriptors: list[int] = []
+        self.join: tuple[str, ...] = ()  # put before a command to run it in the namespace
+
+    def sockets(self, families: Sequence[socket.AddressFamily]) -> list[socket.socket]:
+        """Return unbound TCP sockets that belong to the namespace. Raise `OSError` on failure."""
+        user, network, *others = _receive_descriptors(self.join or self._create, families)
+        if self.join:
+            os.close(user)
+            os.close(network)
+        else:
+            self._descriptors = [user, network]
+            directory = f"/proc/{os.getpid()}/fd"
+            namespaces = (f"--user={directory}/{user}", f"--net={directory}/{network}")
+            self.join = (self._nsenter, *namespaces, "--preserve-credentials", "--")
+        return [socket.socket(fileno=number) for number in others]
+
+    def close(self) -> None:
+        """Let the namespace end with its last process."""
+        while self._descriptors:
+            os.close(self._descriptors.pop())
+
+
+def _receive_descriptors(prefix: Sequence[str], families: Sequence[int]) -> list[int]:
+    """Run `_SEND_DESCRIPTORS` behind a command prefix, and return the file descriptors that it sends."""
+    argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d}" for each in families)]
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        try:
+            subprocess.run(  # noqa: S603 - the script is a constant
+                argv,
+                stdin=theirs.fileno(),
+                capture_output=True,
+                cwd="/",
+                timeout=START_SECONDS,
+                start_new_session=True,
+                check=True,
+            )
+        except subprocess.SubprocessError as error:
+            lines = (getattr(error, "stderr", None) or b"").decode(errors="replace").strip().splitlines()
+            cause = lines[-1] if lines else "the process failed or timed out"
+            raise OSError(f"cannot set up the sandbox's network: {cause}") from None
+        numbers = array.array("i")
+        expected = 2 + len(families)
+        space = socket.CMSG_SPACE(expected * numbers.itemsize)
+        for _, _, data in ours.recvmsg(1, space, socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT)[1]:
+            numbers.frombytes(data)
+    if len(numbers) != expected:
+        for number in numbers:
+            os.close(number)
+        raise OSError("cannot set up the sandbox's network: too many open files")
+    return list(numbers)

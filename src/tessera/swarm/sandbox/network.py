@@ -1,0 +1,189 @@
+"""Give each worktree a network in which its commands reach only the hosts on a list.
+
+All commands of a worktree share one network namespace. They reach each other on its loopback interface, and
+everything else only through the sockets on which the worker listens there: the HTTP proxy, and a TCP
+forwarder for each loopback port on the list.
+"""
+
+from __future__ import annotations
+
+import errno
+import functools
+import os
+import shutil
+import socket
+import threading
+from collections.abc import Callable, Collection, Mapping
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from tessera.swarm.sandbox import outbound, relay
+from tessera.swarm.sandbox.hosts import AllowList, Endpoint
+from tessera.swarm.sandbox.namespace import Namespace
+from tessera.swarm.sandbox.outbound import Blocked, Resolver, Streams
+from tessera.swarm.sandbox.proxy import USER, Proxy
+
+# Above the ports that Linux assigns by default, so it is unlikely to be a port that must be forwarded.
+PROXY: Final = Endpoint("127.0.0.1", 61_080)
+REPORTED_HOSTS_MAX: Final = 100
+# The tool-specific variables override a proxy in the tool's configuration file, which would be unreachable.
+_PROXY_VARIABLES: Final = (
+    *("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy"),
+    *(
+        "npm_config_proxy",
+        "npm_config_https_proxy",
+        "YARN_HTTP_PROXY",
+        "YARN_HTTPS_PROXY",
+        "CARGO_HTTP_PROXY",
+    ),
+)
+_NO_PROXY_VARIABLES: Final = ("NO_PROXY", "no_proxy", "npm_config_noproxy")
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """What a command needs in order to use its worktree's network."""
+
+    env: Mapping[str, str]  # overrides all other variables
+    prefix: tuple[str, ...]  # put before the command
+
+
+class Networks:
+    """The networks of all worktrees of one process. All methods are thread-safe."""
+
+    def __init__(
+        self, bwrap: str, say: Callable[[str], object], resolver: Resolver = outbound.resolve
+    ) -> None:
+        """`say` receives one message for each blocked host, from another thread."""
+        self._bwrap = bwrap
+        self._nsenter = os.path.abspath(shutil.which("nsenter") or "/usr/bin/nsenter")
+        self._say = say
+        self._resolver = resolver
+        self._networks: dict[Path, _Network] = {}
+        self._lock = threading.Lock()
+        self._reported: set[str] = set()
+        self._reporting = threading.Lock()
+
+    def problem(self) -> str | None:
+        """Create a namespace and join it. Return the reason why that fails, with its cure, or None."""
+        if not os.path.exists(self._nsenter):
+            return "a restricted `network` needs nsenter (for example: sudo apt-get install util-linux)"
+        with closing(Namespace(self._bwrap, self._nsenter)) as namespace:
+            try:
+                namespace.sockets([])
+                namespace.sockets([])
+            except OSError as error:
+                return f'{error}: allow network namespaces, or set network = "open" under [sandbox]'
+        return None
+
+    def route(self, directory: Path, entries: Collection[str]) -> Route:
+        """Return the route for a command that may reach `entries`, and start its worktree's network.
+
+        Raise `OSError` if an entry is invalid, the network cannot start, or a port to forward is in use.
+        """
+        try:
+            allowed = AllowList.of(entries)
+        except ValueError as error:
+            raise OSError(str(error)) from None
+        with self._lock:
+            if directory not in self._networks:
+                proxy = Proxy(self._report, dict(os.environ), self._resolver)
+                self._networks[directory] = _Network(proxy, Namespace(self._bwrap, self._nsenter))
+            return self._networks[directory].route(allowed)
+
+    def release(self, directory: Path) -> None:
+        """Stop a worktree's network, if it has one, and close its connections."""
+        with self._lock:
+            network = self._networks.pop(directory, None)
+        if network is not None:
+            network.close()
+
+    def _report(self, blocked: Blocked) -> None:
+        with self._reporting:
+            if blocked.target.host in self._reported or len(self._reported) == REPORTED_HOSTS_MAX:
+                return
+            self._reported.add(blocked.target.host)
+            is_last = len(self._reported) == REPORTED_HOSTS_MAX
+        self._say(f"{blocked} (further blocked hosts are not reported)" if is_last else str(blocked))
+
+
+class _Network:
+    """One worktree's namespace, proxy and forwarded ports."""
+
+    def __init__(self, proxy: Proxy, namespace: Namespace) -> None:
+        self._proxy = proxy
+        self._namespace = namespace
+        self._server = relay.Server()
+        self._listening: set[Endpoint] = set()
+
+    def route(self, allowed: AllowList) -> Route:
+        if PROXY in allowed.loopback:
+            raise OSError(f"cannot forward {PROXY} into the sandbox: its proxy uses that port")
+        missing = {PROXY, *allowed.loopback} - self._listening
+        if wanted := [each for each in missing if _family(each) == socket.AF_INET or _has_ipv6()]:
+            self._listen_at(wanted, allowed)
+        url = f"http://{USER}:{self._proxy.grant(allowed)}@{PROXY}"
+        return Route(_variables(url), self._namespace.join)
+
+    def close(self) -> None:
+        self._server.close()
+        self._namespace.close()
+
+    def _listen_at(self, endpoints: list[Endpoint], allowed: AllowList) -> None:
+        sockets = self._namespace.sockets([_family(endpoint) for endpoint in endpoints])
+        with ExitStack() as cleanup:
+            for each in sockets:
+                cleanup.enter_context(each)
+            bound = {at: each for at, each in zip(endpoints, sockets, strict=True) if _listen(each, at)}
+            cleanup.pop_all()
+        for endpoint, listener in bound.items():
+            forward = functools.partial(_forward, _forwarded(endpoint, allowed), allowed)
+            self._server.serve(listener, self._proxy.handle if endpoint == PROXY else forward)
+        self._listening.update(endpoints)
+
+
+def _variables(proxy_url: str) -> dict[str, str]:
+    env = dict.fromkeys(_PROXY_VARIABLES, proxy_url)
+    return env | dict.fromkeys(_NO_PROXY_VARIABLES, "localhost,127.0.0.1,::1") | {"NODE_USE_ENV_PROXY": "1"}
+
+
+def _family(endpoint: Endpoint) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in endpoint.host else socket.AF_INET
+
+
+def _has_ipv6() -> bool:
+    return os.path.exists("/proc/net/if_inet6")
+
+
+def _listen(listener: socket.socket, endpoint: Endpoint) -> bool:
+    """Listen at an address. Close the socket and return False if the address is IPv6 and that is disabled."""
+    try:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(endpoint)
+        listener.listen(socket.SOMAXCONN)
+    except OSError as error:
+        if error.errno != errno.EADDRNOTAVAIL or listener.family != socket.AF_INET6:
+            raise OSError(
+                f"cannot forward {endpoint} into the sandbox ({error.strerror}):"
+                " if the setup command starts a server on that port, give it another one"
+            ) from None
+        listener.close()
+        return False
+    return True
+
+
+def _forwarded(endpoint: Endpoint, allowed: AllowList) -> Endpoint:
+    """Return where a forwarded address leads. A server on `localhost` may listen on either IP version."""
+    localhost = Endpoint("localhost", endpoint.port)
+    both = {Endpoint(address, endpoint.port) for address in localhost.loopback_addresses}
+    return localhost if endpoint in both and both <= allowed.loopback else endpoint
+
+
+async def _forward(target: Endpoint, allowed: AllowList, client: Streams) -> None:
+    server = await outbound.connect(target, allowed, outbound.resolve)
+    try:
+        await relay.splice(client, server)
+    finally:
+        server[1].transport.abort()

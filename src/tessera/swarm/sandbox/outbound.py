@@ -1,0 +1,154 @@
+"""Connect to an allowed destination on behalf of a sandbox, directly or through the user's own proxy.
+
+A name is resolved once, and the connection goes to an address that was checked, so a DNS record that changes
+in between cannot redirect it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import ipaddress
+import itertools
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+from urllib.parse import unquote, urlsplit
+
+import psutil
+
+from tessera.swarm.sandbox import hosts
+from tessera.swarm.sandbox.hosts import Address, AllowList, Endpoint
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Resolver = Callable[[str], Sequence[str]]  # returns a name's addresses, or raises `OSError`
+
+CONNECT_SECONDS: Final = 30.0
+FALLBACK_SECONDS: Final = 3.0  # for an address that is not the last one to try
+_NAT64: Final = ipaddress.IPv6Network("64:ff9b::/96")  # its last 32 bits are an IPv4 address
+
+
+class Blocked(Exception):
+    """The list does not allow a destination. The message is for the user, and names the entry to add."""
+
+    def __init__(self, target: Endpoint, internal: Address | None = None) -> None:
+        """`internal` is the address that an allowed name resolved to, if that was the cause."""
+        cause, entry = "", target.host
+        if internal is not None:
+            cause = f", which resolves to the internal address {internal}"
+            entry = str(Endpoint(str(internal), target.port) if internal.is_link_local else target)
+        elif target.port not in hosts.DEFAULT_PORTS.values() or target.loopback_addresses:
+            entry = str(target)
+        super().__init__(
+            f"the sandbox blocked a connection to {target}{cause}:"
+            f' to allow it, add "{entry}" to `network` in the [sandbox] section of swarm.toml'
+        )
+        self.target = target
+
+
+@dataclass(frozen=True, slots=True)
+class Upstream:
+    """The user's own HTTP proxy."""
+
+    endpoint: Endpoint
+    uses_tls: bool
+    headers: tuple[tuple[bytes, bytes], ...]  # the credentials, if any
+
+    async def connect(self) -> Streams:
+        """Connect to the proxy. Raise `OSError` on failure."""
+        async with asyncio.timeout(CONNECT_SECONDS):
+            return await asyncio.open_connection(*self.endpoint, ssl=self.uses_tls or None)
+
+
+def resolve(name: str) -> list[str]:
+    """Return a name's addresses from the system's resolver."""
+    return [str(info[4][0]) for info in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
+
+
+def upstream_for(target: Endpoint, scheme: str, env: Mapping[str, str]) -> Upstream | None:
+    """Return the proxy that the variables in `env` select for a destination, or None to connect directly.
+
+    Raise `OSError` if the proxy is unusable. The message omits its URL, which may contain a password.
+    """
+
+    def variable(name: str) -> str:
+        return env.get(name, env.get(name.upper(), ""))
+
+    url = variable(f"{scheme}_proxy") or variable("all_proxy")
+    if not url or target.loopback_addresses or _is_exempt(target, variable("no_proxy")):
+        return None
+    unusable = OSError(f"the worker's {scheme.upper()}_PROXY or ALL_PROXY is not an http:// or https:// URL")
+    try:
+        parts = urlsplit(url if "://" in url else f"http://{url}")
+        endpoint = Endpoint(parts.hostname or "", parts.port or hosts.DEFAULT_PORTS.get(parts.scheme, 0))
+    except ValueError:
+        raise unusable from None
+    if not endpoint.host or parts.scheme not in hosts.DEFAULT_PORTS:
+        raise unusable
+    credentials = basic_credentials(unquote(parts.username or ""), unquote(parts.password or ""))
+    headers = ((b"Proxy-Authorization", credentials),) if parts.username else ()
+    return Upstream(endpoint, parts.scheme == "https", headers)
+
+
+def basic_credentials(user: str, password: str) -> bytes:
+    """Return the value of a header for HTTP Basic authentication."""
+    return b"Basic " + base64.b64encode(f"{user}:{password}".encode(errors="surrogateescape"))
+
+
+async def connect(target: Endpoint, allowed: AllowList, resolver: Resolver) -> Streams:
+    """Connect directly to a destination that the list allows.
+
+    Raises:
+        Blocked: The name resolves only to internal addresses, and the list does not allow those.
+        OSError: The name does not resolve, or no address accepts the connection.
+    """
+    async with asyncio.timeout(CONNECT_SECONDS):
+        found: Sequence[str] = target.loopback_addresses or [target.host]
+        if hosts.ip_address(found[0]) is None:
+            found = await asyncio.to_thread(resolver, target.host)
+        addresses = [address for each in found if (address := hosts.ip_address(each)) is not None]
+        if not (candidates := usable(addresses, target, allowed)):
+            raise Blocked(target, addresses[0]) if addresses else OSError("the name has no address")
+        *others, last = _alternate_families(candidates)
+        for address in others:
+            try:
+                async with asyncio.timeout(FALLBACK_SECONDS):
+                    return await asyncio.open_connection(str(address), target.port)
+            except OSError:
+                continue
+        return await asyncio.open_connection(str(last), target.port)
+
+
+def usable(addresses: Sequence[Address], target: Endpoint, allowed: AllowList) -> list[Address]:
+    """Return the addresses of an allowed destination that the sandbox may connect to."""
+    return [each for each in addresses if allowed.allows_internal(target, each) or _is_public(each)]
+
+
+def _is_exempt(target: Endpoint, no_proxy: str) -> bool:
+    """Return True if a `NO_PROXY` value lists the destination by name, address or address range."""
+    address = hosts.ip_address(target.host)
+    for entry in no_proxy.lower().replace(",", " ").split():
+        name = entry.lstrip("*.").removesuffix(f":{target.port}")
+        if entry == "*" or f".{target.host}".endswith(f".{name}"):
+            return True
+        with suppress(ValueError):
+            if address is not None and address in ipaddress.ip_network(name.strip("[]"), strict=False):
+                return True
+    return False
+
+
+def _is_public(address: Address) -> bool:
+    """Return True if an address is on the public internet and does not belong to this machine."""
+    if address in _NAT64:
+        address = ipaddress.IPv4Address(address.packed[-4:])
+    own = (entry.address for entries in psutil.net_if_addrs().values() for entry in entries)
+    return address.is_global and str(address) not in own
+
+
+def _alternate_families(addresses: Sequence[Address]) -> list[Address]:
+    """Interleave IPv4 and IPv6 addresses, so that a family without a route delays a connection only once."""
+    preferred = [address for address in addresses if address.version == addresses[0].version]
+    others = [address for address in addresses if address.version != addresses[0].version]
+    return [each for pair in itertools.zip_longest(preferred, others) for each in pair if each is not None]
