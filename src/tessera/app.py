@@ -22,7 +22,16 @@ from tessera.core.limits import SECOND_US
 from tessera.core.names import HOW_TO_GET_POSTGRES
 from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.store_urls import Where, file_of, is_d1, is_database, is_service, path_of, resolve_store_url
+from tessera.core.store_urls import (
+    TASK_SCHEME,
+    Where,
+    file_of,
+    is_d1,
+    is_database,
+    is_service,
+    path_of,
+    resolve_store_url,
+)
 from tessera.library import Tessera
 from tessera.lite.configured_log import lazy_log, open_local_log, open_log
 from tessera.queue import task_traces, waitable
@@ -69,6 +78,10 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
         from tessera.client import Client  # imported lazily: a local store does not need it
 
         return Client(url, key, runtime=runtime)
+    if url.startswith(TASK_SCHEME):
+        from tessera.client.task_socket import TaskTransport
+
+        return Tessera(TaskTransport(url.removeprefix(TASK_SCHEME)))
     store = Tessera(_transport(url, runtime or real_runtime()))
     return store if key is None else store.as_key(key)
 
@@ -275,7 +288,7 @@ def existing(url: Where | None = None) -> None:
     PostgreSQL and D1 databases are not checked, because such a database exists before it contains a store.
     """
     url = resolve_store_url(url)
-    if not (is_database(url) or is_d1(url)):
+    if not (is_database(url) or is_d1(url) or url.startswith(TASK_SCHEME)):
         store_files.existing(file_of(url))
 
 

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.runners import commit_check
+from tessera.swarm.runners.tools import ToolSocket
+from tessera.swarm.workspace.launcher import Launcher
 from tests.swarm.project import Project
 
 # Like husky with lint-staged: the hook is in a relative `core.hooksPath`, and keeps a backup in the stash.
@@ -28,9 +32,9 @@ def test_hooks_work_together_with_husky(
     config = (project.path / ".git" / "config").read_bytes()
     repository = Repository(project.path)
     worktree, _ = repository.worktrees.begin("a", 1, repository.local_target())
-    env = {**project.env, "TESSERA_QUEUE": "fixes", "TESSERA_TASK_ID": "a"}
+    env = {**project.env, "TESSERA_STORE": "unreachable://"}
     project.task("a", alone=["path:src"])
-    project.store.claim("fixes", "w")
+    context: Any = SimpleNamespace(store=project.store, lease=project.store.claim("fixes", "w"))
 
     def shell(script: str, code: int = 0) -> str:
         result = subprocess.run(
@@ -41,11 +45,15 @@ def test_hooks_work_together_with_husky(
 
     if installed_by == "setup":
         shell(INSTALL_HUSKY)
-    env |= commit_check.environment(worktree, tmp_path / "agent's hooks", env)
-    if installed_by == "agent":
-        shell(INSTALL_HUSKY)
+    (scratch := tmp_path / "agent's hooks").mkdir()
+    with ToolSocket(scratch) as tools, tools.serving(context):
+        env |= tools.environment(Launcher(repository, Workspace(), worktree), {})
+        if installed_by == "agent":
+            shell(INSTALL_HUSKY)
 
-    assert "README is not in src" in shell("echo more >> README && git commit -am Outside", code=1)
-    assert "Tessera refuses git stash" in shell("! git stash")
-    assert shell("mkdir src && touch src/a && git add src && git -c a.b=c commit -qm Inside") == "linted\n"
+        assert "README is not in src" in shell("echo more >> README && git commit -am Outside", code=1)
+        assert "Tessera refuses git stash" in shell("! git stash")
+        assert (
+            shell("mkdir src && touch src/a && git add src && git -c a.b=c commit -qm Inside") == "linted\n"
+        )
     assert (project.path / ".git" / "config").read_bytes() == config

@@ -9,6 +9,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.text_decoding import setting
 
 DEFAULT_STORE = "tessera.db"
+TASK_SCHEME = "task://"  # followed by the socket on which a worker serves one task
 Where = str | os.PathLike[str]  # a path or a URL
 _HOST_AND_PORT = re.compile(r"[\w.-]+:\d{1,5}/?$")
 
@@ -50,6 +51,8 @@ def file_of(url: Where | None) -> str:
             "this operation needs a SQLite store: to copy a PostgreSQL store, use pg_dump and pg_restore, "
             "then run `tessera new-epoch`"
         )
+    if resolve_store_url(url).startswith(TASK_SCHEME):
+        raise InvalidRequest("this operation needs the store's file, which an agent in a sandbox cannot open")
     if is_d1(resolve_store_url(url)):
         raise InvalidRequest("this operation needs a SQLite file and is not available on D1")
     return path_of(resolve_store_url(url))

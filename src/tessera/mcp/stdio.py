@@ -32,6 +32,19 @@ async def serve(server: Server, call: Call) -> None:
     await _Session(server, call, wire).run(lines)
 
 
+async def respond(server: Server, call: Call, request: Message) -> bytes:
+    """Return the encoded response to a request, which may be an error response."""
+    try:
+        if request.is_stateless:
+            meta = request.meta()
+            protocol.check_stateless(meta)
+            if meta.version not in protocol.STATELESS:
+                raise protocol.unsupported(meta.version)
+        return await server.answer(request, call, stateless=request.is_stateless)
+    except Fault as fault:
+        return protocol.error(fault, request.id)
+
+
 def _read(loop: asyncio.AbstractEventLoop, lines: asyncio.Queue[bytes]) -> None:
     """Put each line of stdin into the queue, followed by empty bytes at end of file."""
     with open(sys.stdin.fileno(), "rb", closefd=False) as stdin, suppress(RuntimeError):  # the loop is closed
@@ -81,30 +94,16 @@ class _Session:
             self._open[message.id] = task
             task.add_done_callback(partial(self._forget, message.id))
         else:
-            await self._write(await self._respond(message))
+            await self._write(await respond(self._server, self._call, message))
 
     async def _handle_call(self, request: Message, id: int | str) -> None:
-        response = await self._respond(request)
+        response = await respond(self._server, self._call, request)
         self._forget(id, asyncio.current_task())  # a finished call can no longer be cancelled
         await self._write(response)
 
     def _forget(self, id: int | str, task: asyncio.Task[None] | None) -> None:
         if self._open.get(id) is task:
             self._open.pop(id, None)
-
-    async def _respond(self, request: Message) -> bytes:
-        try:
-            if request.is_stateless:
-                self._check(request)
-            return await self._server.answer(request, self._call, stateless=request.is_stateless)
-        except Fault as fault:
-            return protocol.error(fault, request.id)
-
-    def _check(self, request: Message) -> None:
-        meta = request.meta()
-        protocol.check_stateless(meta)
-        if meta.version not in protocol.STATELESS:
-            raise protocol.unsupported(meta.version)
 
     async def _write(self, document: bytes) -> None:
         await asyncio.to_thread(self._write_blocking, document)

@@ -4,20 +4,18 @@ from __future__ import annotations
 
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 from msgspec import Raw
 
-from tessera.mcp import tool_texts
+from tessera.mcp import held_tools, tool_texts
 from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result, Server
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Execute, Tool
 
 Form = Literal["core", "all", "short", "short-all"]
-# Tools to hide from an agent whose task was claimed for it and whose final message becomes the output.
-CLAIMERS_TOOLS: Final = frozenset(("queues", "claim", "submit", "release", "resume"))
 
 
 def form(*, wide: bool, short: bool) -> Form:
@@ -31,23 +29,28 @@ def form(*, wide: bool, short: bool) -> Form:
     return "all" if wide else "core"
 
 
-def server(form: Form, without: frozenset[str] = frozenset()) -> Server:
-    """Return the MCP server for a tool set, omitting the tools in `without`."""
+def server(form: Form, *, held: bool = False) -> Server:
+    """Return the MCP server for a tool set. With `held`, the limits in `held_tools` apply."""
     is_short = form.startswith("short")
     instructions = tool_texts.SHORT_INSTRUCTIONS if is_short else tool_texts.INSTRUCTIONS
-    if without:
+    if held:
         instructions = tool_texts.HELD_INSTRUCTIONS
-    return Server("tessera", "Tessera", instructions, lambda: _listed(form, without))
+    return Server("tessera", "Tessera", instructions, lambda: _listed(form, held))
 
 
 async def call(
-    form: Form, name: str, arguments: dict[str, Any], execute: Execute, without: frozenset[str] = frozenset()
+    form: Form, name: str, arguments: dict[str, Any], execute: Execute, *, held: bool = False
 ) -> Result:
     """Call a tool by name. `execute` runs the tool's operation and raises `TesseraError` on failure."""
-    tool = None if name in without else _tools(form).get(name)
+    tool = None if held and name in held_tools.HIDDEN_TOOLS else _tools(form).get(name)
     if tool is None:
         raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
-    return await tool.run(arguments, execute)
+
+    async def execute_held(tool: Tool, arguments: dict[str, Any]) -> Any:
+        held_tools.check(tool.row.name, arguments)
+        return await execute(tool, arguments)
+
+    return await tool.run(arguments, execute_held if held else execute)
 
 
 def tool_list(form: Form) -> str:
@@ -66,11 +69,10 @@ def list_file(form: Form) -> Path:
 
 
 @cache
-def _listed(form: Form, without: frozenset[str]) -> Raw:
+def _listed(form: Form, held: bool) -> Raw:
     listed = list_file(form).read_bytes()
-    if without:
-        tools = msgspec.json.decode(listed, type=list[dict[str, Any]])
-        listed = msgspec.json.encode([tool for tool in tools if tool["name"] not in without])
+    if held:
+        listed = msgspec.json.encode(held_tools.offered(msgspec.json.decode(listed)))
     return Raw(listed.replace(b"\n", b""))  # a stdio message must be a single line
 
 

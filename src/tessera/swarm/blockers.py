@@ -107,6 +107,11 @@ def description(question: Question) -> tuple[str, str]:
     return summary, message
 
 
+def is_reserved(text: str) -> bool:
+    """Return True if a question with this text would be taken for a blocked task's question."""
+    return text.endswith(_RELEASED_ENDING)
+
+
 def kind_of(question: Question) -> Kind | None:
     """Return the kind of problem that a question reports, or None if it is an ordinary question."""
     schema = question.answer_schema

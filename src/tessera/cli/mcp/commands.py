@@ -94,7 +94,7 @@ def install(
     help="core: the worker tools. all: also tools to enqueue, inspect and share data.",
 )
 @click.option("--short", is_flag=True, help="Use compact tools, which cost fewer tokens.")
-@click.option("--held", is_flag=True, help="Omit claim, submit and release, for an agent with a task.")
+@click.option("--held", is_flag=True, help="For an agent with a task: omit claim, submit and answer.")
 @key_file
 @options.takes_url
 def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool) -> None:
@@ -107,7 +107,6 @@ def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool) -
       claude mcp add tessera -- tessera mcp stdio --store http://127.0.0.1:8787
     """
     from tessera.cli.mcp.stdio import serve
-    from tessera.mcp.tool_server import CLAIMERS_TOOLS, form
+    from tessera.mcp.tool_server import form
 
-    without = CLAIMERS_TOOLS if held else frozenset()
-    serve(url, key_file and options.read_key(key_file), form(wide=tools == "all", short=short), without)
+    serve(url, key_file and options.read_key(key_file), form(wide=tools == "all", short=short), held=held)

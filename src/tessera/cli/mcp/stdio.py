@@ -23,13 +23,13 @@ if TYPE_CHECKING:
 log = logging.getLogger("tessera.mcp")
 
 
-def serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[str] = frozenset()) -> None:
-    """Serve a tool set until stdin is closed, omitting the tools in `without`."""
+def serve(url: str, key: str | None, form: tool_server.Form, *, held: bool = False) -> None:
+    """Serve a tool set until stdin is closed. With `held`, the limits in `held_tools` apply."""
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
-    asyncio.run(_serve(url, key, form, without))
+    asyncio.run(_serve(url, key, form, held))
 
 
-async def _serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[str]) -> None:
+async def _serve(url: str, key: str | None, form: tool_server.Form, held: bool) -> None:
     store: _Service | _Local | None = None
 
     async def execute(tool: Tool, arguments: dict[str, Any]) -> Any:
@@ -44,10 +44,10 @@ async def _serve(url: str, key: str | None, form: tool_server.Form, without: fro
             log.exception("a tool failed")
             raise TesseraError from None
 
-    call = partial(tool_server.call, form, execute=execute, without=without)
+    call = partial(tool_server.call, form, execute=execute, held=held)
 
     try:
-        await stdio.serve(tool_server.server(form, without), call)
+        await stdio.serve(tool_server.server(form, held=held), call)
     finally:
         if store is not None:
             await store.close()

@@ -27,8 +27,9 @@ from tessera.swarm.runners.handler import (
     TaskHandler,
 )
 from tessera.swarm.runners.permissions import ALLOW, Request, Rules
-from tessera.swarm.runners.programs import Program, program_for, tool_server
+from tessera.swarm.runners.programs import Program, program_for
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used, used_by
+from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.turn_usage import TurnUsage
 from tessera.worker import Context, Failed, Unfit
 from tessera.worker.command_handler import lease_environment
@@ -77,21 +78,26 @@ class AcpHandler(TaskHandler):
     ) -> str | Request | None:
         agent, job, turn = self._agent(saved), ModelJob(context), None
         try:
-            with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
-                env = await asyncio.to_thread(self._environment, worktree, scratch)
+            with (
+                TemporaryDirectory(SCRATCH_PREFIX) as scratch,
+                ToolSocket(scratch) as tools,
+                tools.serving(context),
+            ):
+                launcher = self._workspaces.launcher(worktree, tools.access)
+                env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
                 env |= lease_environment(context.lease)
                 usage = TurnUsage(
                     agent.program, lambda run: agent.budget.question(saved.decided, used.plus(run))
                 )
                 conversation = Conversation(
                     agent.program,
-                    AcpProcess(agent.program, self._workspaces.launcher(worktree), env, scratch / "stderr"),
+                    AcpProcess(agent.program, launcher, env, scratch / "stderr"),
                     partial(_decide, agent.rules, saved),
                     lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
                     usage,
                 )
                 try:
-                    is_resumed = await self._open(conversation, context, saved, used, scratch)
+                    is_resumed = await self._open(conversation, context, saved, used, tools)
                     if saved.session and not is_resumed:  # the program has lost the conversation
                         situation = [task_prompt.unfinished_work(saved.worktree)]
                         prompt = f"{self._first_prompt(context, saved, situation)}\n\n{prompt}"
@@ -115,14 +121,15 @@ class AcpHandler(TaskHandler):
         return turn.unanswered or turn.answer
 
     async def _open(
-        self, conversation: Conversation, context: Context, saved: Checkpoint, used: Used, scratch: Path
+        self, conversation: Conversation, context: Context, saved: Checkpoint, used: Used, tools: ToolSocket
     ) -> bool:
         """Open and configure the session. Return True if it is the checkpoint's session, not a new one."""
         session_cost = await asyncio.to_thread(used_by, context.store, context.lease.task_id, saved.session)
         await conversation.start()
         is_resumed = await conversation.open(
             Path(saved.worktree.path),
-            *tool_server(self._settings.store_env, scratch),
+            tools.command,
+            {},
             saved.session or None,
             session_cost.usd,
             usd_max=self._budget(saved).usd_left(saved.decided, used),

@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
 
+from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.handler import SCRATCH_PREFIX, ProgramError, Settings, TaskHandler
 from tessera.swarm.runners.task_costs import Used
+from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.usage_limits import quotes_limit
+from tessera.swarm.sandbox.policy import Access
 from tessera.worker import Context, Failed, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler
@@ -35,14 +41,19 @@ class ShellCommandHandler(TaskHandler):
         self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
     ) -> str | None:
         launcher = self._workspaces.launcher(worktree)
-        with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
-            env = await asyncio.to_thread(self._environment, worktree, scratch)
+        with (
+            TemporaryDirectory(SCRATCH_PREFIX) as scratch,
+            ToolSocket(scratch) as tools,
+            tools.serving(context),
+        ):
+            env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
             env |= {"TESSERA_MODEL": saved.model} if saved.model else {}
             handler = CommandHandler(
                 self._argv, env, text=True, truncate=True, breaker=self._breaker, warn=self._settings.say
             )
             try:
-                answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), launcher.start)
+                start = partial(self._start, worktree, tools.access)
+                answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start)
             except Failed as failure:
                 if quotes_limit(str(failure)):
                     raise ProgramError(str(failure)) from failure
@@ -50,3 +61,16 @@ class ShellCommandHandler(TaskHandler):
             finally:
                 await asyncio.to_thread(launcher.end_processes)
         return None if isinstance(answer, Release) else answer
+
+    def _start(
+        self,
+        worktree: Worktree,
+        access: Access,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str],
+        **streams: Stream,
+    ) -> ChildProcess:
+        """Start the command. It can read the directory of its lease file, which a renewal replaces."""
+        access += Access(read=(Path(env["TESSERA_LEASE_FILE"]).parent,))
+        return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)

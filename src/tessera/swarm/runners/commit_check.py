@@ -4,7 +4,7 @@ A task that locks paths (`path:src`) may change only files below them. A task th
 file that no other task has locked.
 
 The hooks are activated through the agent's environment, so no git config file changes. Each one then runs the
-repository's hook of the same name. Run as a program, this module is the path check of the `pre-commit` hook.
+repository's hook of the same name.
 """
 
 from __future__ import annotations
@@ -12,13 +12,10 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from tessera.app import open as open_store
-from tessera.core.errors import TesseraError
 from tessera.swarm.git.clone import quoted
 
 if TYPE_CHECKING:
@@ -51,7 +48,7 @@ _HOOKS: Final = (
 # A merge is exempt, because it contains the work of other tasks.
 _CHECK_PATHS: Final = """\
 git rev-parse --verify --quiet MERGE_HEAD > /dev/null ||
-  git diff-index --cached --name-only --no-renames -z HEAD -- | {python} -P -m {module} || exit 1
+  git diff-index --cached --name-only --no-renames -z HEAD -- | {check} || exit 1
 """
 # All worktrees share one stash. The last three lines restore stdin for the repository's hook.
 _REJECT_STASH: Final = """\
@@ -76,11 +73,14 @@ if [ -f "$hook" ] && [ -x "$hook" ]; then exec "$hook" "$@"; fi
 """
 
 
-def environment(worktree: Worktree, directory: Path, env: Mapping[str, str]) -> dict[str, str]:
+def environment(
+    worktree: Worktree, directory: Path, check: Sequence[str], env: Mapping[str, str]
+) -> dict[str, str]:
     """Write the hooks to `directory`, and return the variables that activate them.
 
-    The hooks apply only in `worktree`, so other repositories that the agent uses are unaffected. `env` is the
-    environment to which the caller adds the result.
+    The hooks apply only in `worktree`, so other repositories that the agent uses are unaffected. `check` is
+    the command that asks the worker about the files of a commit. `env` is the environment to which the caller
+    adds the result.
     """
     directory.mkdir(exist_ok=True)
     config = directory / "config"
@@ -88,7 +88,7 @@ def environment(worktree: Worktree, directory: Path, env: Mapping[str, str]) -> 
     setting = f"includeIf.gitdir:{_PATTERN_SYNTAX.sub('?', str(worktree.git_dir))}.path={config}"
     parameter = "'" + setting.replace("'", "'\\''") + "'"
     checks = {
-        "pre-commit": _CHECK_PATHS.format(python=shlex.quote(sys.executable), module=__name__),
+        "pre-commit": _CHECK_PATHS.format(check=shlex.join(check)),
         "reference-transaction": _REJECT_STASH,
     }
     for name in _HOOKS:
@@ -136,38 +136,9 @@ def alone_of(store: Tessera, task_id: str) -> list[str]:
     return next((task.alone for task in held), [])
 
 
-def main() -> int:
-    """Check the NUL-terminated file names on stdin, and return the hook's exit code."""
-    files = [os.fsdecode(name) for name in sys.stdin.buffer.read().split(b"\0") if name]
-    key_file = os.environ.get("TESSERA_KEY_FILE")
-    key = Path(key_file).read_text().strip() if key_file else None
-    try:
-        with open_store(key=key) as store:
-            reasons = refusal(store, *_current_task(store, os.environ), files)
-    except TesseraError as error:  # an unreachable store must not keep the agent from saving its work
-        sys.stderr.write(f"Tessera could not check path locks, and allows this commit: {error}\n")
-        return 0
-    if reasons is not None:
-        sys.stderr.write(f"Tessera refuses this commit. Remove these files from it:\n{reasons}\n")
-    return int(reasons is not None)
-
-
-def _current_task(store: Tessera, env: Mapping[str, str]) -> tuple[str, str]:
-    """Return the queue and id of the agent's task. Both are empty in a live session that has no task."""
-    if "TESSERA_TASK_ID" in env:
-        return env["TESSERA_QUEUE"], env["TESSERA_TASK_ID"]
-    name = env["TESSERA_WORKER"]
-    held = (task for worker in store.workers() if worker.worker == name for task in worker.tasks)
-    return next(((task.queue, task.task_id) for task in held), ("", ""))
-
-
 def _locked_paths(task: models.HeldTask) -> list[str]:
     return [name.removeprefix(PATH).strip("/") for name in task.alone if name.startswith(PATH)]
 
 
 def _is_below(file: str, path: str) -> bool:
     return path in ("", ".", file) or file.startswith(f"{path}/")
-
-
-if __name__ == "__main__":
-    sys.exit(main())

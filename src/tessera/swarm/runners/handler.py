@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Any, ClassVar, Final
 
 from tessera.core.limits import SECOND_US
@@ -21,7 +19,7 @@ from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.runners import checkpoint, commit_check, results, task_prompt
+from tessera.swarm.runners import checkpoint, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -115,13 +113,6 @@ class TaskHandler(ABC):
         """Return the worktree that all tasks of this handler use, or None if each gets a new one."""
         return None
 
-    def _environment(self, worktree: Worktree, scratch: Path) -> dict[str, str]:
-        """Return the variables that give an agent the store, and git hooks that enforce path locks."""
-        return {
-            **self._settings.store_env,
-            **commit_check.environment(worktree, scratch / "hooks", os.environ),
-        }
-
     # One lease
 
     async def _attempt(self, lease: Lease, context: Context) -> Any:
@@ -146,7 +137,7 @@ class TaskHandler(ABC):
         try:
             news += await asyncio.to_thread(self._attempts.prepare, context, saved, worktree, is_resumed)
             if is_resumed and saved.session:
-                prompt = task_prompt.resumed(lease, news)
+                prompt = task_prompt.resumed(news)
             else:
                 unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
                 prompt = self._first_prompt(context, saved, [*unfinished, *news])

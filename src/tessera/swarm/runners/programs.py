@@ -1,8 +1,7 @@
-"""Build the commands that start an agent program and Tessera's tool server for it."""
+"""Build the command that starts an agent program."""
 
 from __future__ import annotations
 
-import os
 import shlex
 import shutil
 import sys
@@ -70,17 +69,3 @@ def install_adapter(adapter: Adapter, say: Callable[[str], object]) -> tuple[str
     node = npm_packages.node(say)
     modules = npm_packages.install(adapter.package, adapter.version, say, node)
     return node, str(modules / ".bin" / adapter.command)
-
-
-def tool_server(store_env: Mapping[str, str], scratch: Path) -> tuple[list[str], dict[str, str]]:
-    """Return the command and environment of the MCP server that gives an agent Tessera's tools.
-
-    The API key is passed in a file, because some programs put a session's settings on a command line.
-    """
-    env = dict(store_env)
-    if key := os.environ.get("TESSERA_KEY"):
-        file = scratch / "key"
-        file.write_text(key)
-        file.chmod(0o600)
-        env.setdefault("TESSERA_KEY_FILE", str(file))
-    return [*TESSERA, "mcp", "stdio", "--short", "--held"], env

@@ -25,7 +25,7 @@ Do not push, switch branches or use `git stash`.
 If git rejects a commit because files belong to another task, undo your changes to those files.
 """
 _TOOLS: Final = """\
-The MCP server `{server}` has tools for this task ({task_id}, fencing token {token}):
+The MCP server `{server}` has tools for this task ({task_id}):
 - `note` leaves a note for others.
 - `ask` asks a person a question while you continue.
 - `park` suspends your work until a person answers.
@@ -72,16 +72,14 @@ def first(
         path=place.path,
         branch=place.branch,
         task_id=lease.task_id,
-        token=lease.fencing_token,
         server=TOOL_SERVER,
     )
     return "\n\n".join(part for part in [*parts, f"# How you work\n\n{rules}"] if part)
 
 
-def resumed(lease: Lease, news: Sequence[str]) -> str:
+def resumed(news: Sequence[str]) -> str:
     """Return the prompt that resumes a conversation. `news` has paragraphs about what happened meanwhile."""
-    token = f"Your fencing token for the tools of `{TOOL_SERVER}` is {lease.fencing_token}."
-    return "\n\n".join([*news, f"Continue the task where you stopped. {token}"])
+    return "\n\n".join([*news, "Continue the task where you stopped."])
 
 
 def unfinished_work(place: TaskBranch) -> str:

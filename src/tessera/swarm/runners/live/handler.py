@@ -6,11 +6,12 @@ import asyncio
 import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import Final
+from typing import Any, Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.library import Tessera
+from tessera.queue.models import Lease
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import task_prompt
@@ -106,6 +107,11 @@ class LiveHandler(TaskHandler):
             action = f"quit the program to get a new worktree, because git fails in this one: {error}"
         session.wait_for_user(action)
         return not action
+
+    async def __call__(self, lease: Lease, context: Context) -> Any:
+        """Work on a task. The session's tools act on its lease meanwhile."""
+        with self._session.tools.serving(context):
+            return await super().__call__(lease, context)
 
     def _shared_worktree(self) -> Worktree:
         return self._session.worktree

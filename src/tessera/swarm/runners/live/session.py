@@ -16,14 +16,13 @@ from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.runners import commit_check
 from tessera.swarm.runners.handler import SCRATCH_PREFIX, Settings
 from tessera.swarm.runners.live import listing
 from tessera.swarm.runners.live.activity import Activity
 from tessera.swarm.runners.live.inbox import Inbox
 from tessera.swarm.runners.live.launch import COMMANDS, LaunchOptions
 from tessera.swarm.runners.live.terminal import Terminal
-from tessera.swarm.runners.programs import tool_server
+from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.workspace import caches, strays
 from tessera.swarm.workspace.workspaces import SetupFailed
 from tessera.wake import message_text
@@ -71,15 +70,15 @@ class LiveSession:
         self._scratch = TemporaryDirectory(SCRATCH_PREFIX)
         self.scratch = self._scratch.path
         self.terminal = Terminal(self.scratch, settings.runtime)
-        tools, tools_env = tool_server(settings.store_env, self.scratch)
+        self.tools = ToolSocket(self.scratch)
         self._options = LaunchOptions(
             checkout=repository.checkout,
             scratch=self.scratch,
             output=self.scratch / "output",
             worktree=self.worktree.path,
             caches=list(caches.environment(repository.clone.state, spec.workspace.caches).values()),
-            tools=tools,
-            tools_env=tools_env,
+            tools=self.tools.command,
+            tools_env={},
             allow=spec.agents.allow,
             mode=spec.agents.mode,
             model=spec.agents.model,
@@ -114,9 +113,8 @@ class LiveSession:
         shutil.rmtree(self._options.output, ignore_errors=True)
         self._options.output.mkdir(exist_ok=True)
         (program, *arguments), program_env = COMMANDS[self.program](self._options)
-        launcher = settings.workspaces.launcher(self.worktree)
-        env |= {**settings.store_env, **program_env}
-        env |= commit_check.environment(self.worktree, self.scratch / "hooks", launcher.environment())
+        launcher = settings.workspaces.launcher(self.worktree, self.tools.access)
+        env |= program_env | self.tools.environment(launcher, settings.store_env)
         command = [shutil.which(program) or program, *arguments]
         self.terminal.start(self.name, command, launcher, env, unset=_NOT_INHERITED)
         self._inbox = Inbox(self.program, self._options.output, self.terminal.pid)
@@ -167,6 +165,7 @@ class LiveSession:
             self.stop()
             self._remove_worktree()
         finally:
+            self.tools.close()
             self._scratch.remove()
 
     def _register(self) -> None:

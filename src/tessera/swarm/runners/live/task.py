@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
-from tessera.queue.models import Lease
 from tessera.swarm.landing.tasks import is_held
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX, ProgramError, Settings
@@ -59,15 +58,8 @@ class LiveTask:
 
     async def begin(self, prompt: str) -> bool:
         """Wake the session with the task. Return False if the wake could not be delivered."""
-        token_file = self._session.scratch / "fencing-token"
-
-        def write_token(lease: Lease) -> None:
-            token_file.write_text(f"{lease.fencing_token}\n")
-
-        write_token(self._context.lease)
-        self._context.when_renewed(write_token)
         self._context.shows_life(lambda: self._is_waiting_for_user)
-        self._prompt = f"{prompt}\nThe fencing token changes every hour. The current one is in {token_file}."
+        self._prompt = prompt
         return await self._send(self._prompt)
 
     async def poll(self) -> str | None:

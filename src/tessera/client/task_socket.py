@@ -1,0 +1,60 @@
+"""The transport for `task://SOCKET`, through which a command in a sandbox reaches its own task.
+
+The worker that holds the task's lease serves the socket, and decides which operations are allowed.
+"""
+
+from __future__ import annotations
+
+import socket
+from typing import Any, BinaryIO, Final
+
+import msgspec
+from msgspec import Raw, Struct
+
+from tessera.core.errors import Unavailable, from_problem
+from tessera.core.socket_paths import socket_address
+from tessera.surface import SURFACE
+
+METHOD: Final = "tessera/operation"  # a JSON-RPC method with the parameters `name` and `request`
+
+
+class Outcome(Struct, frozen=True, omit_defaults=True):
+    """An operation's response, or its error as a problem document."""
+
+    response: Raw = Raw(b"null")
+    problem: dict[str, Any] | None = None
+
+
+class _Response(Struct, frozen=True):
+    result: Outcome
+
+
+class TaskTransport:
+    """Sends each operation over a new connection to a worker's socket."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
+        """Run an operation. Raise `Unavailable` if the worker does not respond."""
+        params = {"name": verb, "request": Raw(ask)}
+        message = msgspec.json.encode({"jsonrpc": "2.0", "id": 1, "method": METHOD, "params": params})
+        try:
+            with socket.socket(socket.AF_UNIX) as connection, socket_address(self._path) as address:
+                connection.connect(address)
+                connection.sendall(message + b"\n")
+                with connection.makefile("rb") as lines:
+                    outcome = msgspec.json.decode(lines.readline(), type=_Response).result
+        except (OSError, msgspec.MsgspecError) as error:
+            detail = f"the task's worker did not respond ({error}): the task may have ended"
+            raise Unavailable(detail, definite=False) from error
+        if outcome.problem is not None:
+            raise from_problem(outcome.problem)
+        return msgspec.json.decode(outcome.response, type=SURFACE[verb].answer)
+
+    def as_key(self, secret: str) -> TaskTransport:
+        """Return this transport, because an API key does not change what the worker allows."""
+        return self
+
+    def close(self) -> None:
+        """Do nothing, because no connection stays open."""

@@ -1,0 +1,25 @@
+"""Address a Unix socket whose path exceeds the operating system's limit of about 100 bytes."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+PATH_BYTES_MAX: Final = 103  # on macOS; Linux allows 107
+_DESCRIPTORS: Final = "/proc/self/fd"
+
+
+@contextmanager
+def socket_address(path: str | os.PathLike[str]) -> Iterator[str]:
+    """Yield an address for binding or connecting to `path`. Only Linux has one for a longer path."""
+    if len(os.fsencode(path)) <= PATH_BYTES_MAX or not os.path.isdir(_DESCRIPTORS):
+        yield os.fspath(path)
+        return
+    parent, name = os.path.split(path)
+    directory = os.open(parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        yield f"{_DESCRIPTORS}/{directory}/{name}"
+    finally:
+        os.close(directory)

@@ -1,0 +1,117 @@
+"""Serve Tessera's tools to one agent on a Unix socket, so that the agent needs no key and no store.
+
+A process that can open the socket acts on the lease that it is bound to, and on nothing else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import socket
+import sys
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final, Self
+
+from tessera.core.socket_paths import socket_address
+from tessera.core.store_urls import TASK_SCHEME
+from tessera.swarm.runners import commit_check, tools_relay
+from tessera.swarm.runners.tools_requests import ToolRequests
+from tessera.swarm.sandbox.launcher import SandboxLauncher
+from tessera.swarm.sandbox.policy import Access
+from tessera.swarm.workspace.launcher import Launcher
+from tessera.worker import Context
+
+CONNECTIONS_MAX: Final = 32
+MESSAGE_BYTES_MAX: Final = 8 * 2**20
+
+
+class ToolSocket:
+    """An agent's tool server, which runs in a thread of the worker. Call `close` when done.
+
+    Attributes:
+        path: The socket.
+        access: What a sandbox needs in order to use the tools.
+        command: The command of the MCP server. It needs no environment variables.
+    """
+
+    def __init__(self, scratch: Path) -> None:
+        """Listen in a subdirectory of `scratch`, a private directory that no sandbox can write."""
+        directory = scratch / "tools"
+        directory.mkdir()
+        self.path = directory / "socket"
+        self.access = Access(read=(directory,))
+        relay = shutil.copyfile(tools_relay.__file__, directory / "relay.py")
+        self.command = [os.path.realpath(sys.executable), "-I", "-S", str(relay), str(self.path)]
+        self._requests = ToolRequests()
+        self._connections = 0
+        self._closed = asyncio.Event()
+        self._listener = socket.socket(socket.AF_UNIX)
+        with socket_address(self.path) as address:
+            self._listener.bind(address)
+        self._listener.listen()
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._run, name="tessera-tools", daemon=True)
+        self._thread.start()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @contextmanager
+    def serving(self, context: Context) -> Iterator[None]:
+        """Bind the tools to a lease. At other times they are listed, but refuse every call."""
+        self._requests.context = context
+        try:
+            yield
+        finally:
+            self._requests.context = None
+
+    def environment(self, launcher: Launcher, store_env: Mapping[str, str]) -> dict[str, str]:
+        """Return the variables for an agent's `tessera` commands, and for git hooks that enforce path locks.
+
+        Without a sandbox, commands get the store through `store_env`. In a sandbox, they get this socket.
+        """
+        if isinstance(launcher, SandboxLauncher):
+            store_env = {"TESSERA_STORE": f"{TASK_SCHEME}{self.path}"}
+        hooks, check = self.path.with_name("hooks"), [*self.command, "paths"]
+        return {
+            **store_env,
+            **commit_check.environment(launcher.worktree, hooks, check, launcher.environment()),
+        }
+
+    def close(self) -> None:
+        """Stop listening and close all connections. A request that has reached the store may still finish."""
+        self._requests.context = None
+        with suppress(RuntimeError):  # already closed
+            self._loop.call_soon_threadsafe(self._closed.set)
+
+    def _run(self) -> None:
+        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:  # cancels the connections on exit
+            runner.run(self._listen())
+
+    async def _listen(self) -> None:
+        server = await asyncio.start_unix_server(self._serve, sock=self._listener, limit=MESSAGE_BYTES_MAX)
+        await self._closed.wait()
+        server.close()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Respond to one connection's messages in order. An oversized message ends the connection."""
+        self._connections += 1
+        is_admitted = self._connections <= CONNECTIONS_MAX
+        try:
+            with suppress(OSError, ValueError, asyncio.CancelledError):
+                while is_admitted and (line := await reader.readline()):
+                    if line.strip() and (response := await self._requests.respond(line)):
+                        writer.write(response + b"\n")
+                        await writer.drain()
+                writer.close()
+                await writer.wait_closed()
+        finally:
+            self._connections -= 1
+            writer.transport.abort()

@@ -1,0 +1,74 @@
+"""Connect an agent to its worker's socket. This program runs with the agent, and has no authority of its own.
+
+`relay.py SOCKET` is an MCP server on stdin and stdout. `relay.py SOCKET paths` is the path check of the
+`pre-commit` hook, and reads NUL-terminated file names from stdin.
+
+It runs under `python -I -S`, so it may import only the standard library.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import threading
+from contextlib import suppress
+
+CHECK_PATHS = "tessera/check_paths"  # a JSON-RPC method with the parameter `files`
+CHUNK_BYTES = 65_536
+
+
+def connect(path: str) -> socket.socket:
+    """Connect from within the socket's directory, because the full path may be too long for an address."""
+    os.chdir(os.path.dirname(path))
+    connection = socket.socket(socket.AF_UNIX)
+    connection.connect(os.path.basename(path))
+    return connection
+
+
+def relay(path: str) -> int:
+    """Copy stdin to the socket and the socket to stdout, until the worker closes the connection."""
+    try:
+        connection = connect(path)
+    except OSError as error:
+        sys.stderr.write(f"Cannot reach Tessera's worker ({error}): the task may have ended.\n")
+        return 1
+    threading.Thread(target=_send_stdin, args=[connection], daemon=True).start()
+    with suppress(OSError):
+        while chunk := connection.recv(CHUNK_BYTES):
+            sys.stdout.buffer.write(chunk)
+            sys.stdout.buffer.flush()
+    return 0
+
+
+def check_paths(path: str) -> int:
+    """Ask the worker whether the files may be committed, and return the hook's exit code."""
+    import json
+
+    files = [name.decode(errors="replace") for name in sys.stdin.buffer.read().split(b"\0") if name]
+    request = {"jsonrpc": "2.0", "id": 1, "method": CHECK_PATHS, "params": {"files": files}}
+    try:
+        with connect(path) as connection, connection.makefile("rb") as lines:
+            connection.sendall(json.dumps(request).encode() + b"\n")
+            response = json.loads(lines.readline())
+    except (OSError, ValueError) as error:
+        response = {"error": {"message": error}}
+    if "error" in response:  # this must not keep the agent from saving its work; the worker checks again
+        cause = response["error"]["message"]
+        sys.stderr.write(f"Tessera could not check path locks, and allows this commit: {cause}\n")
+        return 0
+    if response["result"] is not None:
+        sys.stderr.write(f"Tessera refuses this commit. Remove these files from it:\n{response['result']}\n")
+        return 1
+    return 0
+
+
+def _send_stdin(connection: socket.socket) -> None:
+    with suppress(OSError):
+        while chunk := os.read(0, CHUNK_BYTES):
+            connection.sendall(chunk)
+        connection.shutdown(socket.SHUT_WR)
+
+
+if __name__ == "__main__":
+    sys.exit((check_paths if sys.argv[2:] == ["paths"] else relay)(sys.argv[1]))

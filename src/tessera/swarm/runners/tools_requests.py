@@ -1,0 +1,119 @@
+"""Respond to the JSON-RPC requests on an agent's socket: MCP, store operations and the path check."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from functools import cache
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from msgspec import Raw, structs
+
+from tessera.client import task_socket
+from tessera.core.errors import InvalidState, TesseraError, Unavailable
+from tessera.mcp import held_tools, protocol, stdio, tool_server, tool_texts
+from tessera.mcp.protocol import INTERNAL_ERROR, Fault, Message, Result, Server
+from tessera.swarm.runners import commit_check, tools_relay, tools_scope
+from tessera.worker import Context
+
+if TYPE_CHECKING:
+    from tessera.mcp.tool_catalog import Tool
+
+_DESCRIPTIONS: Final = {
+    "heartbeat": "Report progress. Returns new notes and answers.",
+    "note": "Add a note to your task, for people and for later attempts.",
+    "overview": "List the tasks in your queue.",
+    "read": "Read a part of your task, in chunks.",
+}
+_NOT_OFFERED: Final = ("queue", "renew", "worker")
+_OPTIONAL: Final = ("task_id", "fencing_token")  # conversations that began in earlier releases send them
+log = logging.getLogger("tessera.mcp")
+
+
+class ToolRequests:
+    """Handles requests for one agent.
+
+    Attributes:
+        context: The lease on which requests act, or None while the agent has no task.
+    """
+
+    def __init__(self) -> None:
+        self.context: Context | None = None
+        self._server = Server("tessera", "Tessera", tool_texts.HELD_INSTRUCTIONS, _tool_list)
+
+    async def respond(self, line: bytes) -> bytes | None:
+        """Return the response to a message, or None for a notification."""
+        try:
+            message = protocol.read(line)
+        except Fault as fault:
+            return protocol.error(fault)
+        if not message.is_request:
+            return None
+        methods = {task_socket.METHOD: self._operation, tools_relay.CHECK_PATHS: self._check_paths}
+        if message.method not in methods:
+            return await stdio.respond(self._server, self._call_tool, message)
+        try:
+            result = await asyncio.to_thread(methods[message.method], message)
+        except Fault as fault:
+            return protocol.error(fault, message.id)
+        return msgspec.json.encode({"jsonrpc": "2.0", "id": message.id, "result": result})
+
+    async def _call_tool(self, name: str, arguments: dict[str, Any]) -> Result:
+        """Call a tool. The result always has text, because Gemini ignores structured content."""
+        result = await tool_server.call("short", name, arguments, self._execute, held=True)
+        if result.text is None:
+            return structs.replace(result, text=bytes(result.structured).decode())
+        return result
+
+    async def _execute(self, tool: Tool, arguments: dict[str, Any]) -> Any:
+        from tessera.mcp.short_tools import ShortTool
+
+        request = tool.short.fill_in(arguments) if isinstance(tool, ShortTool) else arguments
+        return await asyncio.to_thread(self._run, tool.row.name, request)
+
+    def _operation(self, message: Message) -> task_socket.Outcome:
+        try:
+            response = self._run(message.param("name", str), message.param("request", dict[str, Any]))
+        except TesseraError as error:
+            return task_socket.Outcome(problem=error.problem())
+        return task_socket.Outcome(Raw(msgspec.json.encode(response)))
+
+    def _run(self, operation: str, request: dict[str, Any]) -> Any:
+        if (context := self.context) is None:
+            raise InvalidState("you have no task now", next="Wait until you are given a task.")
+        try:
+            return tools_scope.run(context, operation, request)
+        except Unavailable as error:  # the message may have the store's address
+            raise Unavailable(
+                "the store is busy or unreachable: try again", definite=error.definite
+            ) from None
+        except TesseraError:
+            raise
+        except Exception:
+            log.exception("a tool failed")
+            raise TesseraError from None
+
+    def _check_paths(self, message: Message) -> str | None:
+        if (context := self.context) is None:
+            return None
+        files, lease = message.param("files", list[str]), context.lease
+        try:
+            return commit_check.refusal(context.store, lease.queue, lease.task_id, files)
+        except TesseraError as error:
+            raise Fault(INTERNAL_ERROR, f"the store reported {error.code}") from error
+
+
+@cache
+def _tool_list() -> Raw:
+    """Return the compact tools, without the arguments that the agent cannot choose."""
+    tools = held_tools.offered(msgspec.json.decode(tool_server.list_file("short").read_bytes()))
+    for tool in tools:
+        schema = tool["inputSchema"]
+        tool["description"] = _DESCRIPTIONS.get(tool["name"], tool["description"])
+        schema["required"] = [name for name in schema["required"] if name not in _OPTIONAL]
+        for name in _NOT_OFFERED:
+            schema["properties"].pop(name, None)
+        if tool["name"] == "split":
+            del schema["properties"]["children"]["items"]["properties"]["kind"]
+    return Raw(msgspec.json.encode(tools))

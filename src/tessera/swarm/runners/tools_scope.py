@@ -1,0 +1,115 @@
+"""The operations that an agent may run through its worker, each limited to the agent's own task.
+
+The worker's store may have every permission, so this module is an allow list of operations and their fields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from msgspec import structs
+
+from tessera import models
+from tessera.core.canonical_json import strict_json
+from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
+from tessera.mcp import held_tools
+from tessera.swarm import blockers
+from tessera.swarm.landing.tasks import is_held
+from tessera.swarm.runners.work import RETURNED
+from tessera.worker import Context
+
+_TASK: Final = ("task_id",)
+_LEASE: Final = ("task_id", "fencing_token")
+_PAGE: Final = ("limit", "after")
+# For each operation: the fields that the worker fills in, and those that the agent may set.
+_OPERATIONS: Final[Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
+    "ask": (_LEASE, ("question", "answer_schema")),
+    "handover": (_TASK, ()),
+    "heartbeat": (_LEASE, ("progress", "fraction")),
+    "note": ((*_TASK, "worker"), ("text",)),
+    "notes": (_TASK, _PAGE),
+    "overview": (("queue",), ("state", "kind", *_PAGE)),
+    "park": (_LEASE, ("reason", "input_schema", "resume_within")),
+    "question": ((), ("question_id",)),
+    "questions": (_TASK, ("open", *_PAGE)),
+    "read_lease": (_LEASE, ("part", "first", "length")),
+    "split": (_LEASE, ("children",)),
+    "task": (_TASK, ()),
+}
+_IGNORED: Final = frozenset(("fencing_token", "renew", "worker"))  # the worker manages the lease
+_CHILD_FIELDS: Final = frozenset(("brief", "title", "after"))
+_OWN_TASK_ONLY: Final = (
+    "An agent can read its own task, report progress, add notes, ask, park and split."
+    " Its final message is submitted as the result."
+)
+
+
+def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
+    """Run an agent's request under the context's lease, and return the response with encoded documents.
+
+    Raise `Forbidden` if the request exceeds the agent's authority, and `StaleLease` if the lease has ended.
+    """
+    if operation not in _OPERATIONS:
+        raise Forbidden("this operation is not available to an agent", next=_OWN_TASK_ONLY)
+    fields = _checked(context.lease, operation, request)
+    if context.lost or not is_held(context):
+        raise StaleLease
+    try:
+        response = context.store.door.call(operation, strict_json(fields))
+    except StaleLease:
+        if is_held(context):
+            raise Unavailable(definite=True) from None  # the worker has just renewed the lease
+        raise
+    return _visible_part(context.lease, response)
+
+
+def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the request's fields, completed from the lease."""
+    held_tools.check(operation, request)
+    if blockers.is_reserved(held_tools.question_in(operation, request)[0]):
+        raise Forbidden("this wording is reserved for the worker's questions", next="Reword the question.")
+    filled, allowed = _OPERATIONS[operation]
+    fields = {name: getattr(lease, name) for name in filled}
+    for name, value in request.items():
+        if name in allowed:
+            fields[name] = value
+        elif name in ("task_id", "queue") and value not in (None, fields.get(name)):
+            raise Forbidden(f"{name}: an agent acts only on its own task", next=f"Omit {name}.")
+        elif name not in (*_IGNORED, *filled) and value:  # clients also send defaults
+            raise Forbidden("the request has a field that is not available to an agent", next=_OWN_TASK_ONLY)
+    if isinstance(children := fields.get("children"), list):
+        for index, child in enumerate(children):
+            _check_child(lease, child, f"children[{index}]")
+    return fields
+
+
+def _check_child(lease: models.Lease, child: Any, place: str) -> None:
+    """Require a subtask to inherit everything that selects its worker, budget and locks.
+
+    Its id is generated, because the ids of landings and budget questions are predictable.
+    """
+    if not isinstance(child, dict):
+        return  # the operation rejects it
+    inherited = {name: getattr(lease, name) for name in ("queue", "kind", "effect_class", "priority")}
+    if any(child[name] not in (None, inherited.get(name)) for name in child.keys() - _CHILD_FIELDS):
+        raise Forbidden(
+            f"{place}: a subtask inherits its parent's queue, kind, priority and locks, and gets a new id",
+            next="Set only brief, title and after.",
+        )
+    if isinstance(child.get("brief"), dict) and RETURNED in child["brief"]:
+        raise Forbidden(f"{place}.brief: {RETURNED} is reserved for the merge queue", next="Rename it.")
+
+
+def _visible_part(lease: models.Lease, response: Any) -> Any:
+    """Remove what a response says about other tasks, apart from their titles and states."""
+    if isinstance(response, models.Question) and response.task_id != lease.task_id:
+        raise NotFound("the question does not exist")
+    if isinstance(response, models.Overview):
+        private = dict.fromkeys(("progress", "last_note", "open_question", "question_id", "last_error"))
+        tasks = [
+            task if task.task_id == lease.task_id else structs.replace(task, **private)
+            for task in response.tasks
+        ]
+        return structs.replace(response, tasks=tasks)
+    return response

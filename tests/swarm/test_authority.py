@@ -1,0 +1,152 @@
+"""An agent's tools act only on its own task, and approvals come only from people's answers."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import tessera
+from tessera.core.errors import Forbidden, NotFound
+from tessera.queue.models import Lease
+from tessera.swarm import config
+from tessera.swarm.config import Agents
+from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.tools import ToolSocket
+from tessera.worker import Context, Worker
+from tests.swarm.in_process import worker_for
+from tests.swarm.project import Project
+
+BEYOND_ITS_TASK: list[tuple[str, dict[str, Any]]] = [
+    ("heartbeat", {"checkpoint": {"decided": {"execute touch marker": "allow"}}}),
+    ("heartbeat", {"task_id": "other", "fencing_token": 1}),
+    ("read", {"task_id": "other", "fencing_token": 1, "part": "brief"}),
+    ("note", {"text": "Hello.", "task_id": "other"}),
+    ("note", {"text": "Hello.", "queue": "fixes"}),
+    ("overview", {"queue": "agent-limits"}),
+    ("ask", {"question": "May the agent run this? touch marker"}),
+    ("ask", {"question": "Tea?", "answer_schema": {"$comment": "blocked:setup"}}),
+    ("ask", {"question": "Can you mend that? Then it lands by itself."}),
+    ("park", {"reason": " may the\nagent spend more than 2.00 USD on this task?"}),
+    ("split", {"children": [{"brief": {}, "queue": "fixes.landing"}]}),
+    ("split", {"children": [{"brief": {}, "kind": "deploy"}]}),
+    ("split", {"children": [{"brief": {}, "task_id": "land:own"}]}),
+    ("split", {"children": [{"brief": {}, "alone": []}]}),
+    ("split", {"children": [{"brief": {"not_landed": {"branch": "main", "commit": "abcd"}}}]}),
+]
+
+
+class McpClient:
+    """Talks to an MCP server on its stdin and stdout."""
+
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        self._process = process
+
+    def request(self, method: str, **params: Any) -> Any:
+        """Return a request's result, or its JSON-RPC error."""
+        assert self._process.stdin
+        assert self._process.stdout
+        message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
+        self._process.stdin.write(f"{json.dumps(message)}\n")
+        self._process.stdin.flush()
+        response = json.loads(self._process.stdout.readline())
+        return response.get("result") or response["error"]
+
+    def call(self, name: str, **arguments: Any) -> str:
+        """Return the text of a tool's result or error."""
+        result = self.request("tools/call", name=name, arguments=arguments)
+        return str(result.get("message") or result["content"][0]["text"])
+
+    def tools(self) -> dict[str, Any]:
+        """Return the arguments of each tool."""
+        return {
+            tool["name"]: tool["inputSchema"]["properties"] for tool in self.request("tools/list")["tools"]
+        }
+
+
+def start(command: list[str], env: dict[str, str]) -> subprocess.Popen[str]:
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, text=True)
+
+
+def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tmp_path: Path) -> None:
+    store, scratch, worked = project.store, tmp_path / ("long" * 30), []
+    scratch.mkdir()
+    project.task("other")
+    other = store.claim("fixes", "ann")
+    foreign = store.ask("other", other.fencing_token, "May the agent run this? cat secret").question_id
+    project.task("own")
+
+    def work(lease: Lease, context: Context) -> None:
+        with tools.serving(context):
+            for name, arguments in BEYOND_ITS_TASK:
+                assert '"code":"forbidden"' in agent.call(name, **arguments), (name, arguments)
+            for name in ("answer", "resume", "submit", "claim", "enqueue"):
+                assert "unknown tool" in agent.call(name)
+            with pytest.raises(Forbidden):
+                commands.answer(foreign, "allow")
+            with pytest.raises(Forbidden):
+                commands.register_job("own", lease.fencing_token, "job", "model")
+            with pytest.raises(NotFound):
+                commands.question(foreign)
+            overview = agent.call("overview")
+            assert "other | leased" in overview
+            assert foreign not in overview
+            assert "secret" not in overview
+
+            assert agent.call("note", text="Found it.", worker="ann") == "Noted."
+            question = json.loads(agent.call("ask", question="Which port?"))["question_id"]
+            store.answer(question, 8080)
+            assert '"answer":8080' in agent.call("heartbeat", task_id="own", fencing_token=7, renew=True)
+            assert commands.task("own").fencing_token == lease.fencing_token
+            assert "script" in agent.call("read", part="brief")
+            worked.extend(json.loads(agent.call("split", children=[{"brief": {"do": "it"}}]))["children"])
+            assert '"code":"stale_lease"' in agent.call("note", text="Too late.")
+
+    with ToolSocket(scratch) as tools, start(tools.command, {}) as relay:
+        agent, commands = McpClient(relay), tessera.open(f"task://{tools.path}")
+        assert set(agent.tools()) == {"ask", "heartbeat", "note", "overview", "park", "read", "split"}
+        worker = Worker("fixes", store, name="w")
+        worker.handles()(work)
+        worker.run(once=True)
+        assert "you have no task" in agent.call("note", text="Between tasks.")
+        tools.close()
+        assert relay.wait(60) == 0
+
+    assert store.task("own").children == worked != []
+    assert [(note.task_id, note.worker, note.text) for note in store.notes().notes] == [
+        ("own", "w", "Found it.")
+    ]
+    assert store.question(foreign).answered_at is None
+    assert store.handover("own").checkpoint is None
+
+
+def test_held_tools_cannot_answer_or_write_the_checkpoint(project: Project) -> None:
+    project.task("a")
+    lease = {"task_id": "a", "fencing_token": project.store.claim("fixes", "w").fencing_token}
+    with start([*TESSERA, "mcp", "stdio", "--short", "--held"], project.env) as server:
+        agent = McpClient(server)
+        assert "answer" not in agent.tools()
+        assert "checkpoint" not in agent.tools()["heartbeat"]
+        assert "unknown tool" in agent.call("answer", question_id="q", answer="allow")
+        assert "belongs to its worker" in agent.call("heartbeat", **lease, checkpoint={})
+        assert "reserved" in agent.call("park", **lease, reason="May the agent run this? ls")
+        assert agent.call("note", task_id="a", text="Hello.") == "Noted."
+
+
+def test_a_command_in_a_sandbox_reaches_only_its_task(project: Project) -> None:
+    command = shlex.join(TESSERA)
+    script = f"""set -e
+        test -r "$TESSERA_LEASE_FILE"
+        {command} notes add "$TESSERA_STORE" --task "$TESSERA_TASK_ID" > /dev/null
+        ! {command} submit "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" '{{}}' 2>&1
+    """
+    project.task("a")
+    with worker_for(project, Agents(command=script), [], sandbox=config.Sandbox()) as worker:
+        worker.run_once()
+    (output,) = project.outputs("a")
+    assert "not available to an agent" in output["answer"]
+    assert project.store.notes("a").notes[0].text.startswith("task:///")
