@@ -6,11 +6,14 @@ This is the only module that chooses a storage engine and a runtime (the source 
 from __future__ import annotations
 
 import os
+import pwd
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from functools import cache
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, BinaryIO
+
+from msgspec import structs
 
 from tessera import models
 from tessera.access.grants import OWNER, Caller
@@ -313,6 +316,7 @@ class LocalTransport:
         self._runtime = runtime
         self._keeper = keeper
         self._secret_sha256 = secret_sha256
+        self._owner = OWNER
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation and return its response once the changes are durable.
@@ -353,6 +357,14 @@ class LocalTransport:
             self._engine, self._runtime, self._keeper, digest(secret), self._log, self._poll_seconds
         )
 
+    def name_owner(self, channel: str) -> None:
+        """Record the operating system's user and `channel` with the answers that are given without a key."""
+        try:
+            user = pwd.getpwuid(os.getuid()).pw_name
+        except KeyError:
+            user = f"user {os.getuid()}"
+        self._owner = structs.replace(OWNER, name=f"{user} ({channel})")
+
     def keeper(self) -> Keeper:
         """Return the store's maintenance operations. Raise `ScopeDenied` if an API key is in use."""
         if self._secret_sha256 is not None:
@@ -372,7 +384,7 @@ class LocalTransport:
 
     def _caller(self) -> Caller:
         secret = self._secret_sha256
-        return OWNER if secret is None else self._engine.read(caller_for, secret)
+        return self._owner if secret is None else self._engine.read(caller_for, secret)
 
 
 @cache

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import pwd
 import shlex
 import subprocess
 from pathlib import Path
@@ -12,14 +14,20 @@ import pytest
 
 import tessera
 from tessera.core.errors import Forbidden, NotFound
+from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.swarm import config
 from tessera.swarm.config import Agents
+from tessera.swarm.runners import agent_limits
+from tessera.swarm.runners.approvals import Approvals
+from tessera.swarm.runners.permissions import ANSWER_SCHEMA, Request
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.runners.tools import ToolSocket
+from tessera.testing import World
 from tessera.worker import Context, Worker
-from tests.swarm.in_process import worker_for
-from tests.swarm.project import Project
+from tessera.worker.agent_runs import AgentRun, record_job
+from tests.swarm.in_process import invoke, worker_for
+from tests.swarm.project import AGENT, Project
 
 BEYOND_ITS_TASK: list[tuple[str, dict[str, Any]]] = [
     ("heartbeat", {"checkpoint": {"decided": {"execute touch marker": "allow"}}}),
@@ -150,3 +158,80 @@ def test_a_command_in_a_sandbox_reaches_only_its_task(project: Project) -> None:
     (output,) = project.outputs("a")
     assert "not available to an agent" in output["answer"]
     assert project.store.notes("a").notes[0].text.startswith("task:///")
+
+
+def test_only_a_persons_answer_approves_a_request(project: Project) -> None:
+    """An earlier release's `decided` entries count only as far as the task's questions confirm them."""
+    store, marker = project.store, project.path.with_name("marker")
+    project.task("a", "run touch asked", f"run touch {marker}", "say Done.")
+    with worker_for(project, Agents(AGENT), []) as worker:
+        park_for_approval(project, Request("execute", "touch asked"))
+        invoke(project, "resume", "a", '"allow"')
+        lease = store.claim("fixes", "w")
+        place = {
+            "path": "/nowhere",
+            "branch": "tessera/a/1",
+            "base": project.git("rev-parse", "main").strip(),
+        }
+        saved = {"program": "p", "session": "", "worktree": place, "failures": 0, "parks": 1}
+        decided = {"execute touch asked": "allow", f"execute touch {marker}": "allow"}
+        store.heartbeat("a", lease.fencing_token, checkpoint={**saved, "decided": decided})
+        store.release("a", lease.fencing_token)
+        worker.run_once()
+    first, second = store.questions("a").questions
+    assert first.answered_by == f"{pwd.getpwuid(os.getuid()).pw_name} (tessera resume)"
+    assert (second.question, second.answered_at) == (f"May the agent run this? touch {marker}", None)
+    assert not marker.exists()
+
+
+def park_for_approval(project: Project, request: Request, answer: str | None = None) -> None:
+    """Claim the next task and park it as a worker does."""
+    lease = project.store.claim("fixes", "w")
+    project.store.park(lease.task_id, lease.fencing_token, request.question, input_schema=ANSWER_SCHEMA)
+    if answer is not None:
+        project.store.resume(lease.task_id, answer)
+
+
+def test_a_requeued_task_keeps_only_its_permissions(project: Project) -> None:
+    store = project.store
+    requests = [Request("execute", "make"), Request("execute", "rm"), Request("spend", "more than 2.00 USD")]
+    project.task("a")
+    for request, answer in zip(requests, ("allow", "refuse", "allow"), strict=True):
+        park_for_approval(project, request, answer)
+    while lease := store.claim("fixes", "w"):
+        store.submit("a", lease.fencing_token, None, f"a:{lease.fencing_token}", ok=False, error="failed")
+    assert list(map(Approvals(store, "a").decision, requests)) == ["allow", "refuse", "allow"]
+    assert list(map(Approvals(store, store.requeue("a")).decision, requests)) == ["allow", None, None]
+
+
+def test_subtasks_share_their_parents_budget(project: Project) -> None:
+    store = project.store
+    project.task("a")
+    lease = store.claim("fixes", "w")
+    record_job(store, lease, AgentRun("session", "model", cost_usd=3), ok=True)
+    first, second = store.split("a", lease.fencing_token, [{"brief": {}}, {"brief": {}, "after": [0]}])
+    with worker_for(project, Agents(command="echo Done.", task_usd=2), []) as worker:
+        worker.run_once()
+        (question,) = store.questions(first).questions
+        assert question.question == "May the agent spend more than 2.00 USD on this task?"
+        store.answer(question.question_id, "allow")
+        worker.run_once()
+        worker.run_once()
+    assert store.task(second).state == "done"
+
+
+def test_a_withdrawn_question_does_not_raise_a_queues_budget(store: Tessera, world: World) -> None:
+    """Nor does a question in a task of another queue that has taken the id."""
+    approvals, task_id = (
+        agent_limits.approvals.Approvals(store, "w", print, world.runtime()),
+        "budget:q:2-USD",
+    )
+    store.define_queue("q")
+    store.enqueue(queue="q", kind="code", brief={}, task_id=task_id)
+    store.answer(store.ask(task_id, store.claim("q", "w").fencing_token, "Tea?").question_id, "allow")
+    assert not approvals.is_allowed(task_id, "More?")
+    approvals.close(lambda question: True)
+    assert not approvals.is_allowed(task_id, "More?")
+    (question,) = store.questions(open=True).questions
+    store.answer(question.question_id, "allow")
+    assert approvals.is_allowed(task_id, "More?")

@@ -217,15 +217,11 @@ def test_a_task_that_stays_blocked_is_retried_less_often(
 
 def test_a_long_answer_fits_in_a_checkpoint_that_is_nearly_full(project: Project) -> None:
     add(project, "a")
-    work(project, "true", setup="false")
-    project.store.edit_tasks(["a"], delay_seconds=0)
-    lease = project.store.claim(QUEUE, "agent")
-    saved = project.store.handover("a").checkpoint | {"decided": {"x" * 50_000: "allow"}}
-    project.store.heartbeat("a", lease.fencing_token, checkpoint=saved)
-    project.store.release("a", lease.fencing_token)
 
-    work(project, "touch a; seq 10000")
+    with worker_for(project, Agents(command="touch a; seq 10000", account="x" * 50_000), []) as worker:
+        worker.run_once()
 
+    assert len(project.store.handover("a").checkpoint["account"]) == 50_000
     assert project.outputs("a")[0]["answer"].split()[-1] == "10000"
 
 

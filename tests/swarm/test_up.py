@@ -240,6 +240,12 @@ def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: Wor
     assert keys[0] == keys[1] != keys[2]
     assert [store.as_key(key).queues() for key in keys] == [[]] * 3
     assert file.stat().st_mode & 0o777 == 0o600
+    assert not file.resolve().is_relative_to(project.path)
+
+    file.resolve().with_suffix(".expires").rename(file.with_suffix(".expires"))
+    file.resolve().replace(file)  # as an earlier release left them
+    assert not web_ui_key.renew(store, checkout, world.runtime().now_us())
+    assert (file.is_symlink(), file.read_text()) == (True, keys[2])
     web_ui_key.revoke_all(store, checkout)
     assert web_ui_key.renew(store, checkout, world.runtime().now_us())
 

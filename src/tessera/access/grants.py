@@ -41,6 +41,7 @@ class Caller(Struct, frozen=True):
     effects: frozenset[int] | None = None
     scopes: frozenset[str] = frozenset()
     workspace_id: str | None = None
+    name: str | None = None  # recorded with the answers of the owner, who has no key to be named after
 
     @property
     def admin(self) -> bool:

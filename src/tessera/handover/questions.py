@@ -164,9 +164,9 @@ def _get_question(tx: Transaction, caller: Caller, question_id: str) -> tuple[Qu
 def _name_of(tx: Transaction, caller: Caller) -> str | None:
     """Return the name of the caller's API key, or the key's id if the key has no name.
 
-    Returns None for the store's owner, who has no key.
+    The store's owner has no key, and may have no name either.
     """
     if caller.key_id is None:
-        return None
+        return caller.name
     named = tx.one("name_of_key", key_id=caller.key_id)
     return named.value if named is not None and named.value else caller.key_id

@@ -82,5 +82,5 @@ def write_answer(
     An answer that resumes a parked task is already stored as that task's input. Pass None for `answer` in
     that case.
     """
-    values = dict(answer=answer, answered_by=worker, answer_key=caller.key_id, now=tx.now)
+    values = dict(answer=answer, answered_by=worker or caller.name, answer_key=caller.key_id, now=tx.now)
     tx.write("answer_question", question_id=question_id, **values)

@@ -103,11 +103,14 @@ def opened(
         from tessera.client import Client
 
         return Client(url, key, **given(retries=retries))
-    from tessera.app import open
+    from tessera.app import LocalTransport, open
 
     if not makes:
         _require_store(url, of_agents=of_agents)
-    return open(url, key=key)
+    store, ctx = open(url, key=key), click.get_current_context(silent=True)
+    if isinstance(store.door, LocalTransport) and ctx is not None:
+        store.door.name_owner("tessera" + ctx.command_path.removeprefix(ctx.find_root().command_path))
+    return store
 
 
 def _require_store(url: str, *, of_agents: bool) -> None:

@@ -116,7 +116,7 @@ def ask(store: Tessera, emit: Any, task_id: str, fencing_token: int, question: s
 @_QUESTION
 @click.argument("answer", type=options.DOCUMENT)
 @click.option(
-    "--worker", metavar="NAME", help="The name to record with the answer. Default: the API key's name."
+    "--worker", metavar="NAME", help="The name to record with the answer. Default: your key's or user name."
 )
 @options.prints
 @options.takes_store

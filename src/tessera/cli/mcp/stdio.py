@@ -79,7 +79,11 @@ class _Local:
     """
 
     def __init__(self, url: str, key: str | None) -> None:
+        from tessera.app import LocalTransport
+
         self._store = tessera.open(url, key=key)
+        if isinstance(self._store.door, LocalTransport):
+            self._store.door.name_owner("MCP")
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         """Run the tool's operation. If the call asks to wait, poll until there is a result or the time is up.

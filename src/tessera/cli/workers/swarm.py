@@ -161,7 +161,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
         for line in leftovers.report(checkout, target, tasks):
             click.echo(line)
         return
-    if (control / web_ui_key.FILE).exists():
+    if web_ui_key.exists(checkout):
         with options.opened(url, key, makes=False) as store:
             web_ui_key.revoke_all(store, checkout)
     clear(checkout, workspace, store_environment(url, None)["TESSERA_STORE"], tasks, click.echo)

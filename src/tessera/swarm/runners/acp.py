@@ -16,6 +16,7 @@ from tessera.queue.models import Lease
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
+from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice, choices_of
 from tessera.swarm.runners.conversation import Conversation, Turn, TurnFailed
@@ -74,7 +75,13 @@ class AcpHandler(TaskHandler):
         return bool(saved.session) and self._chooser.choice_of(saved) is not None
 
     async def _work(
-        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        prompt: str,
+        used: Used,
+        approvals: Approvals,
     ) -> str | Request | None:
         agent, job, turn = self._agent(saved), ModelJob(context), None
         try:
@@ -87,17 +94,18 @@ class AcpHandler(TaskHandler):
                 env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
                 env |= lease_environment(context.lease)
                 usage = TurnUsage(
-                    agent.program, lambda run: agent.budget.question(saved.decided, used.plus(run))
+                    agent.program, lambda run: agent.budget.question(approvals.spending, used.plus(run))
                 )
                 conversation = Conversation(
                     agent.program,
                     AcpProcess(agent.program, launcher, env, scratch / "stderr"),
-                    partial(_decide, agent.rules, saved),
+                    partial(_decide, agent.rules, approvals, saved),
                     lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
                     usage,
                 )
                 try:
-                    is_resumed = await self._open(conversation, context, saved, used, tools)
+                    usd_max = agent.budget.usd_left(approvals.spending, used)
+                    is_resumed = await self._open(conversation, context, saved, usd_max, tools)
                     if saved.session and not is_resumed:  # the program has lost the conversation
                         situation = [task_prompt.unfinished_work(saved.worktree)]
                         prompt = f"{self._first_prompt(context, saved, situation)}\n\n{prompt}"
@@ -121,7 +129,12 @@ class AcpHandler(TaskHandler):
         return turn.unanswered or turn.answer
 
     async def _open(
-        self, conversation: Conversation, context: Context, saved: Checkpoint, used: Used, tools: ToolSocket
+        self,
+        conversation: Conversation,
+        context: Context,
+        saved: Checkpoint,
+        usd_max: float | None,
+        tools: ToolSocket,
     ) -> bool:
         """Open and configure the session. Return True if it is the checkpoint's session, not a new one."""
         session_cost = await asyncio.to_thread(used_by, context.store, context.lease.task_id, saved.session)
@@ -132,15 +145,15 @@ class AcpHandler(TaskHandler):
             {},
             saved.session or None,
             session_cost.usd,
-            usd_max=self._budget(saved).usd_left(saved.decided, used),
+            usd_max=usd_max,
         )
         await conversation.configure()
         return is_resumed
 
 
-def _decide(rules: Rules, saved: Checkpoint, request: Request) -> str | None:
-    if request.key in saved.decided:
-        return saved.decided[request.key]
+def _decide(rules: Rules, approvals: Approvals, saved: Checkpoint, request: Request) -> str | None:
+    if decision := approvals.decision(request):
+        return decision
     return ALLOW if rules.allow(request, saved.worktree.path) else None
 
 

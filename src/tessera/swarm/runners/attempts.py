@@ -98,7 +98,6 @@ class Attempts:
             failures=lease.failures,
             parks=lease.parks,
             children=len(lease.children),
-            decided={} if previous is None else previous.decided,
             other_bases=merged.other_bases,
             includes=[
                 commit for commit in merged.includes if not interrupted or commit != interrupted.commit

@@ -1,4 +1,4 @@
-"""The checkpoint that one lease of a task leaves for the next: where the work is, and what was approved."""
+"""The checkpoint that one lease of a task leaves for the next: where the work is, and how far it has come."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.swarm.git.worktrees import TaskBranch
-from tessera.swarm.runners.permissions import ALLOW, REFUSE, Request
+from tessera.swarm.runners.permissions import ALLOW, ALWAYS, Request
 
 if TYPE_CHECKING:
     from tessera.queue.models import Lease
@@ -33,7 +33,6 @@ class Checkpoint(Struct):
     failures: int  # the task's count when the attempt began; after another failure a new attempt begins
     parks: int  # the task's count when the agent was last prompted; later answers are new to the agent
     asked: Request | None = None  # the permission request for which the task is parked
-    decided: dict[str, str] = {}  # people's decisions, by the request's key
     children: int = 0  # how many child tasks' work the worktree started with
     account: str | None = None
     finished: Finished | None = None
@@ -46,14 +45,13 @@ class Checkpoint(Struct):
     rejected: str | None = None  # the commit that a hook or the file size limit rejected
 
     def take_answers(self, lease: Lease) -> list[str]:
-        """Record people's new decisions, and return all new answers as sentences for the agent."""
+        """Return people's new answers as sentences for the agent. `Approvals` decides what they allow."""
         sentences = []
         for given in lease.inputs:
             if given.park <= self.parks:
                 continue
             if self.asked is not None and given.park == self.parks + 1:
-                self.decided[self.asked.key] = ALLOW if given.input == ALLOW else REFUSE
-                verb = "allowed" if given.input == ALLOW else "refused"
+                verb = "allowed" if given.input in (ALLOW, ALWAYS) else "refused"
                 sentences.append(f"A person has {verb} what you asked for: {self.asked.what}")
             else:
                 sentences.append(f"A person has answered: {msgspec.json.encode(given.input).decode()}")

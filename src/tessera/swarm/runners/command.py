@@ -12,6 +12,7 @@ from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.handler import SCRATCH_PREFIX, ProgramError, Settings, TaskHandler
 from tessera.swarm.runners.task_costs import Used
@@ -38,7 +39,13 @@ class ShellCommandHandler(TaskHandler):
         self._breaker = breaker
 
     async def _work(
-        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        prompt: str,
+        used: Used,
+        approvals: Approvals,
     ) -> str | None:
         launcher = self._workspaces.launcher(worktree)
         with (

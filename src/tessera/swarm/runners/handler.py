@@ -21,6 +21,7 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners import checkpoint, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
+from tessera.swarm.runners.approvals import Approvals, budget_relatives
 from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.fallback import Chooser
@@ -94,9 +95,15 @@ class TaskHandler(ABC):
 
     @abstractmethod
     async def _work(
-        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        prompt: str,
+        used: Used,
+        approvals: Approvals,
     ) -> str | Request | None:
-        """Run the agent. `used` is what the task has cost so far.
+        """Run the agent. `used` is what has been spent of the task's budget so far.
 
         Return the agent's final message, a request that a person must approve first, or None to release the
         task. Raise `ProgramError` if the program fails.
@@ -162,12 +169,12 @@ class TaskHandler(ABC):
     async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
         if saved.answer is not None:
             return await asyncio.to_thread(self._finish, context, saved, worktree, saved.answer)
-        used = await asyncio.to_thread(used_by, context.store, context.lease.task_id)
-        over_budget = self._budget(saved).question(saved.decided, used)
-        if over_budget is not None and saved.decided.get(over_budget.key) == REFUSE:
+        used, approvals = await asyncio.to_thread(_account_of, context, self._budget(saved))
+        over_budget = self._budget(saved).question(approvals.spending, used)
+        if over_budget is not None and approvals.decision(over_budget) == REFUSE:
             raise Failed(f"a person has refused to spend {over_budget.what}")
         try:
-            reply = over_budget or await self._work(context, saved, worktree, prompt, used)
+            reply = over_budget or await self._work(context, saved, worktree, prompt, used, approvals)
         except ProgramError as error:
             return await asyncio.to_thread(self._pause_or_fail, context, saved, str(error))
         if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
@@ -225,6 +232,15 @@ class TaskHandler(ABC):
 
     def _output(self, context: Context, saved: Checkpoint) -> dict[str, Any]:
         return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
+
+
+def _account_of(context: Context, budget: TaskBudget) -> tuple[Used, Approvals]:
+    """Return what has been spent of a task's budget, and what people have approved."""
+    store, task_id = context.store, context.lease.task_id
+    relatives = [] if budget == TaskBudget() else budget_relatives(store, task_id)
+    costs = [used_by(store, member) for member in (task_id, *relatives)]
+    used = Used(sum(cost.usd for cost in costs), sum(cost.tokens for cost in costs))
+    return used, Approvals(store, task_id, relatives)
 
 
 def _title(context: Context) -> str:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-ALLOW, REFUSE = "allow", "refuse"
+ALLOW, ALWAYS, REFUSE = "allow", "always", "refuse"
 ANSWER_SCHEMA: Final = {"enum": [ALLOW, REFUSE]}
 ALL: Final = "all"
 # The name of a session's MCP server. It differs from the one that `tessera mcp install` configures.

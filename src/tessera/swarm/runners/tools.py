@@ -1,6 +1,8 @@
 """Serve Tessera's tools to one agent on a Unix socket, so that the agent needs no key and no store.
 
 A process that can open the socket acts on the lease that it is bound to, and on nothing else.
+
+Why: docs/decisions/swarm.md#an-agents-authority-is-its-own-task
 """
 
 from __future__ import annotations

@@ -13,7 +13,6 @@ from tessera.core.runtime import Runtime
 from tessera.core.store_urls import is_service
 from tessera.library import Tessera
 from tessera.swarm.config import FILE, Swarm
-from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
@@ -163,7 +162,7 @@ class RunningSwarm:
         self._exited.clear()
         checkout, now_us = self._repository.checkout, self._runtime.now_us()
         if self._serves_web_ui and web_ui_key.renew(self._store, checkout, now_us):
-            self._say(f"the key for the web UI is in {CONTROL_DIRECTORY}/{web_ui_key.FILE}")
+            self._say(f"the key for the web UI is in {web_ui_key.shown_path(checkout)}")
 
     def _clean_up_after_all(self) -> None:
         leftovers.collect(self._store, self._repository, self._workspaces)

@@ -1,8 +1,13 @@
-"""The API key with which the user signs in to a swarm's web UI. It is renewed before it expires."""
+"""The API key with which the user signs in to a swarm's web UI. It is renewed before it expires.
+
+It is an admin key, so it is kept in the state directory, away from anything that reads or copies the
+repository. `.tessera/key` is a symbolic link to it.
+"""
 
 from __future__ import annotations
 
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from tessera.core.atomic_write import atomic_write
@@ -10,7 +15,8 @@ from tessera.core.errors import Unauthorized
 from tessera.core.limits import DAY_SECONDS, LABEL_CHARS_MAX, SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
-from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.git import state_directory
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 
 FILE: Final = "key"
 RENEW_DAYS: Final = 7  # before expiry. The old key stays valid until then, so its sessions continue.
@@ -18,7 +24,8 @@ RENEW_DAYS: Final = 7  # before expiry. The old key stays valid until then, so i
 
 def renew(store: Tessera, checkout: Checkout, now_us: int) -> bool:
     """Write a new key to the file, unless its key is valid for long enough. Return True if it was renewed."""
-    path = checkout.control_path(FILE)
+    path = state_directory.ensure(checkout) / FILE
+    _link(checkout, path)
     expiry = path.with_suffix(".expires")
     with suppress(OSError, ValueError, Unauthorized):
         store.as_key(path.read_text()).queues()
@@ -31,12 +38,38 @@ def renew(store: Tessera, checkout: Checkout, now_us: int) -> bool:
     return True
 
 
+def shown_path(checkout: Checkout) -> Path:
+    """Return the path at which the user finds the key."""
+    link = Path(CONTROL_DIRECTORY, FILE)
+    return link if (checkout.root / link).exists() else state_directory.ensure(checkout) / FILE
+
+
+def exists(checkout: Checkout) -> bool:
+    """Return True if a key has been issued for this checkout."""
+    directories = (state_directory.find(checkout), checkout.root / CONTROL_DIRECTORY)
+    return any((directory / FILE).exists() for directory in directories if directory)
+
+
 def revoke_all(store: Tessera, checkout: Checkout) -> None:
     """Revoke all keys that were issued for this checkout."""
     issued = store.keys()
     for key in issued:
         if key.name == _label(checkout) and key.revoked_at is None:
             store.revoke_key(key.key_id)
+
+
+def _link(checkout: Checkout, path: Path) -> None:
+    """Point the checkout's link at `path`. A key that an earlier release left in its place moves there."""
+    link = checkout.control_path(FILE)
+    if link.is_file() and not link.is_symlink():
+        for old in filter(Path.exists, (link.with_suffix(".expires"), link)):
+            with atomic_write(path.with_name(old.name)) as file:
+                file.write(old.read_bytes())
+            old.unlink()
+    if link.resolve() != path.resolve():
+        link.unlink(missing_ok=True)
+        with suppress(OSError):  # the file system has no symbolic links
+            link.symlink_to(path)
 
 
 def _label(checkout: Checkout) -> str:

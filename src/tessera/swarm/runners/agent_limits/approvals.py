@@ -16,6 +16,7 @@ from tessera.swarm.runners.permissions import ALLOW, ANSWER_SCHEMA
 
 QUEUE: Final = "agent-limits"  # also holds the pauses of accounts
 _KIND: Final = "budget"
+_WITHDRAWN: Final = "Tessera (no longer needed)"  # the author of an answer that approves nothing
 
 
 class Approvals:
@@ -44,17 +45,19 @@ class Approvals:
                 return False
             self._enqueue(task_id, text, day)
             questions = []
+        if questions and (questions[0].answered_by == _WITHDRAWN or questions[0].queue != QUEUE):
+            return self.is_allowed(_next_id(task_id), text, queue, day)
         answer = questions[0].answer if questions else None
         if not questions or answer is not None:
             self._process_queue()
         return bool(answer == ALLOW)
 
     def close(self, is_obsolete: Callable[[Question], bool]) -> None:
-        """Approve the open questions that no longer need a person."""
+        """Withdraw the open questions that no longer need a person. They are asked again if necessary."""
         with suppress(Forbidden, NotFound):
             for question in filter(is_obsolete, self._store.questions(queue=QUEUE, open=True).questions):
                 with suppress(InvalidState):  # another worker answered first
-                    self._store.answer(question.question_id, ALLOW, worker=self.worker)
+                    self._store.answer(question.question_id, ALLOW, worker=_WITHDRAWN)
             self._process_queue()
 
     def _enqueue(self, task_id: str, text: str, day: str | None) -> None:
@@ -81,3 +84,9 @@ class Approvals:
                 f"{text}\nNothing more is claimed until {or_until}you answer:"
                 f" tessera questions answer {question.question_id} '\"{ALLOW}\"'"
             )
+
+
+def _next_id(task_id: str) -> str:
+    """Return the id under which a question is asked again: `ID:2` after `ID`, then `ID:3`."""
+    stem, _, number = task_id.rpartition(":")
+    return f"{stem}:{int(number) + 1}" if number.isdigit() else f"{task_id}:2"

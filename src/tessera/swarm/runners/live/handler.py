@@ -15,6 +15,7 @@ from tessera.queue.models import Lease
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.handler import ProgramError, Settings, TaskHandler
 from tessera.swarm.runners.live.session import LiveSession
@@ -117,7 +118,13 @@ class LiveHandler(TaskHandler):
         return self._session.worktree
 
     async def _work(
-        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str, used: Used
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        prompt: str,
+        used: Used,
+        approvals: Approvals,
     ) -> str | Request | None:
         session, task = self._session, LiveTask(self._session, context, self._settings)
         answer = None
@@ -130,7 +137,7 @@ class LiveHandler(TaskHandler):
                 if (answer := await task.poll()) is not None:
                     saved.model = session.activity.model or saved.model
                     return answer
-                over_budget = self._budget(saved).question(saved.decided, used.plus(task.run))
+                over_budget = self._budget(saved).question(approvals.spending, used.plus(task.run))
                 if over_budget is not None and session.activity.status == "busy":
                     return over_budget
             return None
