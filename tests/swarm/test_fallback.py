@@ -59,7 +59,7 @@ def test_a_model_on_the_command_line(project: Project, tmp_path: Path) -> None:
     project.env["PATH"] = f"{tmp_path}:{project.env['PATH']}"
     project.task("a", "say Done.")
     invoke(project, *WORK, "--agent", "gemini", "--model", "flash")
-    assert "+--experimental-acp --model flash" in project.outputs("a")[0]["diff"]
+    assert "+--acp --model flash" in project.outputs("a")[0]["diff"]
     assert trailers(project, "a") == ["Agent: gemini", "Model: flash"]
 
 

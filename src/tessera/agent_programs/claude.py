@@ -2,15 +2,58 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
-from tessera.agent_programs.record import Adapter, AgentProgram
+from tessera.agent_programs.record import Adapter, AgentProgram, Directory, Provider, Settings, is_on
+
+_ANTHROPIC: Final = Provider(
+    ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "ANTHROPIC_BASE_URL", "CLAUDE_CODE_OAUTH_TOKEN"),
+    ("${ANTHROPIC_BASE_URL:-https://api.anthropic.com}", "https://platform.claude.com"),
+)
+_CLOUDS: Final = {  # by the variable that selects them
+    "CLAUDE_CODE_USE_BEDROCK": Provider(
+        ("AWS_BEARER_TOKEN_BEDROCK", "AWS_REGION", "AWS_DEFAULT_REGION", "ANTHROPIC_BEDROCK_*"),
+        (
+            "$ANTHROPIC_BEDROCK_BASE_URL",
+            "https://bedrock.${AWS_REGION:-us-east-1}.amazonaws.com",
+            "https://bedrock-runtime.${AWS_REGION:-us-east-1}.amazonaws.com",
+        ),
+    ),
+    "CLAUDE_CODE_USE_VERTEX": Provider(
+        ("ANTHROPIC_VERTEX_*", "CLOUD_ML_REGION", "VERTEX_REGION_*"),
+        (
+            "${ANTHROPIC_VERTEX_BASE_URL:-https://aiplatform.googleapis.com}",
+            "https://${CLOUD_ML_REGION:-us-east5}-aiplatform.googleapis.com",
+            "https://oauth2.googleapis.com",
+        ),
+    ),
+    "CLAUDE_CODE_USE_FOUNDRY": Provider(
+        ("ANTHROPIC_FOUNDRY_*",),
+        ("$ANTHROPIC_FOUNDRY_BASE_URL", "https://$ANTHROPIC_FOUNDRY_RESOURCE.services.ai.azure.com"),
+    ),
+}
+
+
+def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> list[Provider]:
+    return [cloud for variable, cloud in _CLOUDS.items() if is_on(environ.get(variable))] or [_ANTHROPIC]
+
 
 CLAUDE: Final = AgentProgram(
     name="claude",
+    config=Directory(
+        ".claude",
+        "CLAUDE_CONFIG_DIR",
+        copied=("settings.json",),
+        linked=(
+            *("*.md", "*.sh", "*.py", "*.js", "keybindings.json", "agents", "commands", "hooks"),
+            *("output-styles", "plugins", "rules", "scripts", "skills"),
+        ),
+        logins=(".credentials.json",),
+    ),
+    providers=_providers,
     tested_version="2.1.357",
-    config_variable="CLAUDE_CONFIG_DIR",
-    config_default=".claude",
+    settings_files=("settings.json",),
     hooks_file="settings.json",
     session_variables=("CLAUDECODE", "CLAUDE_CODE_ENTRYPOINT"),
     adapter=Adapter(
@@ -20,5 +63,14 @@ CLAUDE: Final = AgentProgram(
         path_variable="CLAUDE_CODE_EXECUTABLE",
     ),
     acp_mode="default",
+    sandbox_env={"IS_SANDBOX": "1", "DISABLE_AUTOUPDATER": "1"},  # root may use bypassPermissions only then
+    option_variables=(
+        *("ANTHROPIC_*MODEL*", "ANTHROPIC_BETAS", "ANTHROPIC_CUSTOM_HEADERS", "API_TIMEOUT_MS", "BASH_*_MS"),
+        *("CLAUDE_CODE_DISABLE_*", "CLAUDE_CODE_EFFORT_LEVEL", "CLAUDE_CODE_ENABLE_*", "CLAUDE_CODE_MAX_*"),
+        *("CLAUDE_CODE_SKIP_*", "CLAUDE_CODE_SUBAGENT_MODEL", "CLAUDE_CODE_USE_*", "DISABLE_ERROR_REPORTING"),
+        *("DISABLE_PROMPT_CACHING*", "DISABLE_TELEMETRY", "MAX_*_TOKENS", "MCP_*TIMEOUT"),
+    ),
+    sandbox_settings={"sandbox": {"enabled": False}},  # its own cannot start in another as root
+    inherited_files=("CLAUDE.md", ".mcp.json"),
     fork_arguments=("--fork-session", "--resume"),
 )

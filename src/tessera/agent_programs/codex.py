@@ -2,15 +2,64 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tessera.agent_programs.record import Adapter, AgentProgram
+from tessera.agent_programs.record import Adapter, AgentProgram, Directory, Provider, Settings, strings, table
+
+_OPENAI: Final = Provider(
+    (
+        *("CODEX_ACCESS_TOKEN", "CODEX_API_KEY", "CODEX_REFRESH_TOKEN_URL_OVERRIDE", "OPENAI_API_KEY"),
+        *("OPENAI_BASE_URL", "OPENAI_ORGANIZATION", "OPENAI_PROJECT"),
+    ),
+    (
+        "${OPENAI_BASE_URL:-https://api.openai.com}",
+        "${CODEX_REFRESH_TOKEN_URL_OVERRIDE:-https://auth.openai.com}",
+        "https://chatgpt.com",
+    ),
+)
+_BUILT_IN: Final = {
+    "ollama": Provider(
+        ("CODEX_OSS_*",), ("$CODEX_OSS_BASE_URL", "http://localhost:${CODEX_OSS_PORT:-11434}")
+    ),
+    "lmstudio": Provider(
+        ("CODEX_OSS_*",), ("$CODEX_OSS_BASE_URL", "http://localhost:${CODEX_OSS_PORT:-1234}")
+    ),
+    "amazon-bedrock": Provider(
+        ("AWS_BEARER_TOKEN_BEDROCK", "AWS_REGION", "AWS_DEFAULT_REGION"),
+        ("https://bedrock-mantle.${AWS_REGION:-us-east-1}.api.aws",),
+    ),
+}
+
+
+def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> Iterator[Provider]:
+    settings = settings | table(settings, "profiles", str(settings.get("profile")))
+    name = str(settings.get("model_provider", "openai"))
+    own = table(settings, "model_providers", name)
+    variables = strings(own.get("env_key"), *table(own, "env_http_headers").values())
+    yield Provider(variables, strings(own.get("base_url")))
+    yield _BUILT_IN.get(name, Provider())
+    if name == "openai" or own.get("requires_openai_auth"):
+        yield _OPENAI
+        yield Provider(urls=strings(settings.get("openai_base_url"), settings.get("chatgpt_base_url")))
+
 
 CODEX: Final = AgentProgram(
     name="codex",
+    config=Directory(
+        ".codex",
+        "CODEX_HOME",
+        copied=("config.toml",),
+        linked=(
+            *("*.config.toml", "*.md", "hooks.json", "agents", "hooks", "prompts", "rules/*", "skills/*"),
+            *("plugins", ".tmp/plugins*", ".tmp/*marketplaces", "packages/standalone"),
+        ),
+        logins=("auth.json",),
+    ),
+    providers=_providers,
     tested_version="0.177.3",
-    config_variable="CODEX_HOME",
-    config_default=".codex",
+    other_directories=(Directory(".agents", linked=("skills",)),),
+    settings_files=("config.toml",),
     hooks_file="hooks.json",
     adapter=Adapter(
         package="@agentclientprotocol/codex-acp",
@@ -20,5 +69,7 @@ CODEX: Final = AgentProgram(
     ),
     acp_mode="workspace-write",
     labels_messages=True,
+    sandbox_mode="agent-full-access",  # its own sandbox forbids commits, and cannot start in another as root
+    path_variables=("CODEX_CA_CERTIFICATE",),
     fork_arguments=("fork", "--cd", "."),
 )

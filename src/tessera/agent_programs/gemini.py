@@ -2,8 +2,55 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
-from tessera.agent_programs.record import AgentProgram
+from tessera.agent_programs.record import AgentProgram, Directory, Provider, Settings, is_on, table
 
-GEMINI: Final = AgentProgram(name="gemini", acp_arguments=("--experimental-acp",), acp_model_option=False)
+_API_KEY: Final = Provider(
+    ("GEMINI_API_KEY", "GOOGLE_GEMINI_BASE_URL"),
+    ("${GOOGLE_GEMINI_BASE_URL:-https://generativelanguage.googleapis.com}",),
+)
+_GOOGLE_ACCOUNT: Final = Provider(
+    ("CODE_ASSIST_ENDPOINT",),
+    (
+        "${CODE_ASSIST_ENDPOINT:-https://cloudcode-pa.googleapis.com}",
+        "https://oauth2.googleapis.com",
+    ),
+)
+_VERTEX: Final = Provider(
+    ("GOOGLE_API_KEY", "GOOGLE_CLOUD_LOCATION", "GOOGLE_VERTEX_BASE_URL"),
+    (
+        "${GOOGLE_VERTEX_BASE_URL:-https://aiplatform.googleapis.com}",
+        "https://${GOOGLE_CLOUD_LOCATION:-us-central1}-aiplatform.googleapis.com",
+        "https://oauth2.googleapis.com",
+    ),
+)
+
+
+def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> list[Provider]:
+    selected = table(settings, "security", "auth").get("selectedType")
+    if selected == "vertex-ai" or is_on(environ.get("GOOGLE_GENAI_USE_VERTEXAI")):
+        return [_VERTEX]
+    return [_API_KEY] if selected == "gemini-api-key" else [_API_KEY, _GOOGLE_ACCOUNT]
+
+
+GEMINI: Final = AgentProgram(
+    name="gemini",
+    config=Directory(
+        ".gemini",
+        "GEMINI_CLI_HOME",
+        ".gemini",
+        copied=("settings.json", "google_accounts.json", "gemini-credentials.json"),
+        linked=(".env", "*.md", "agents", "commands", "extensions", "hooks", "policies", "skills"),
+        logins=("oauth_creds.json",),
+    ),
+    providers=_providers,
+    settings_files=("settings.json",),
+    acp_arguments=("--acp",),
+    acp_mode="default",
+    # It starts MCP servers, such as Tessera's tools, only in a trusted directory.
+    sandbox_env={"GEMINI_SANDBOX": "false", "GEMINI_CLI_TRUST_WORKSPACE": "true"},
+    option_variables=("GEMINI_MODEL", "GOOGLE_CLOUD_PROJECT*", "GOOGLE_GENAI_*"),
+    acp_model_option=False,
+)

@@ -2,16 +2,80 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tessera.agent_programs.record import AgentProgram
+from tessera.agent_programs.record import AgentProgram, Directory, Provider, Settings, strings, table
+
+INLINE_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"  # a variable that overrides the configuration files
+SETTINGS_FILE: Final = "OPENCODE_CONFIG"  # a variable that names one more of them
+_REFERENCE: Final = r"\{env:(\w+)\}"
+_ZEN: Final = Provider(("OPENCODE_API_KEY",), ("https://opencode.ai",))
+_BUILT_IN: Final = {
+    "amazon-bedrock": Provider(
+        ("AWS_BEARER_TOKEN_BEDROCK", "AWS_REGION"),
+        ("https://bedrock-runtime.${AWS_REGION:-us-east-1}.amazonaws.com",),
+    ),
+    "anthropic": Provider(
+        ("ANTHROPIC_API_KEY", "ANTHROPIC_BASE_URL"), ("${ANTHROPIC_BASE_URL:-https://api.anthropic.com}",)
+    ),
+    "deepseek": Provider(("DEEPSEEK_API_KEY",), ("https://api.deepseek.com",)),
+    # Its variable is GITHUB_TOKEN, which can also push to repositories.
+    "github-copilot": Provider(urls=("https://api.githubcopilot.com",)),
+    "google": Provider(
+        ("GEMINI_API_KEY", "GOOGLE_GENERATIVE_AI_API_KEY"), ("https://generativelanguage.googleapis.com",)
+    ),
+    "groq": Provider(("GROQ_API_KEY",), ("https://api.groq.com",)),
+    "mistral": Provider(("MISTRAL_API_KEY",), ("https://api.mistral.ai",)),
+    "openai": Provider(
+        ("OPENAI_API_KEY", "OPENAI_BASE_URL"),
+        ("${OPENAI_BASE_URL:-https://api.openai.com}", "https://auth.openai.com", "https://chatgpt.com"),
+    ),
+    "opencode": _ZEN,
+    "opencode-go": _ZEN,
+    "openrouter": Provider(("OPENROUTER_API_KEY",), ("https://openrouter.ai",)),
+    "xai": Provider(("XAI_API_KEY",), ("https://api.x.ai",)),
+}
+
+
+def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> Iterator[Provider]:
+    """Yield the providers of the selected models. If none is selected, opencode may use any provider."""
+    main = strings(model or settings.get("model"))
+    others = (table(settings, "agent", name).get("model") for name in table(settings, "agent"))
+    names = {name.partition("/")[0] for name in strings(*main, settings.get("small_model"), *others)}
+    for name in names if main else {*_BUILT_IN, *table(settings, "provider")}:
+        own = table(settings, "provider", name)
+        listed = own["env"] if isinstance(own.get("env"), list) else []
+        urls = strings(own.get("api"), table(own, "options").get("baseURL"))
+        yield _BUILT_IN.get(name, Provider())
+        yield Provider(
+            strings(*listed, *re.findall(_REFERENCE, str(own))),
+            tuple(re.sub(_REFERENCE, r"${\1}", url) for url in urls),
+        )
+
 
 OPENCODE: Final = AgentProgram(
     name="opencode",
+    config=Directory(".config/opencode", "XDG_CONFIG_HOME", "opencode", linked=("*",)),
+    providers=_providers,
     tested_version="1.19.5",
-    config_variable="XDG_CONFIG_HOME",
-    config_subdirectory="opencode",
-    config_default=".config/opencode",
+    other_directories=(
+        Directory(".local/share/opencode", "XDG_DATA_HOME", "opencode", logins=("auth.json",)),
+        Directory(".local/state/opencode", "XDG_STATE_HOME", "opencode", copied=("model.json",)),
+        Directory(
+            ".cache/opencode", "XDG_CACHE_HOME", "opencode", linked=("models.json", "bin/*", "packages/*")
+        ),
+        Directory(".agents", linked=("skills",)),
+        Directory(".claude", linked=("CLAUDE.md", "skills")),
+    ),
+    settings_files=("config.json", "opencode.json", "opencode.jsonc"),
     acp_arguments=("acp",),
+    sandbox_env={"OPENCODE_DISABLE_AUTOUPDATE": "1"},
+    option_variables=(
+        *(INLINE_SETTINGS, "OPENCODE_DISABLE_*", "OPENCODE_ENABLE_*"),
+        *("OPENCODE_EXPERIMENTAL*", "OPENCODE_PERMISSION", "OPENCODE_PURE"),
+    ),
+    path_variables=(SETTINGS_FILE, "OPENCODE_CONFIG_DIR"),
     fork_arguments=("--fork", "--session"),
 )

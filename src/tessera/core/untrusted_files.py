@@ -67,8 +67,26 @@ def write(root: Path, relative: str | PurePath, content: bytes, *, mode: int = 0
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
         with open(os.open(temporary, flags, mode, dir_fd=directory), "wb") as file:
             file.write(content)
-        try:
-            os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
-        except OSError:
-            os.unlink(temporary, dir_fd=directory)
-            raise
+        _replace(directory, temporary, name)
+
+
+def link(root: Path, relative: str | PurePath, target: Path) -> None:
+    """Atomically replace a file or link with a symbolic link. Raise `OSError` on failure."""
+    with parent_of(root, relative, create=True) as (directory, name):
+        temporary = f".tessera-{os.urandom(8).hex()}"
+        os.symlink(target, temporary, dir_fd=directory)
+        _replace(directory, temporary, name)
+
+
+def remove(root: Path, relative: str | PurePath) -> None:
+    """Delete a file or link. Raise `OSError` on failure."""
+    with parent_of(root, relative) as (directory, name):
+        os.unlink(name, dir_fd=directory)
+
+
+def _replace(directory: int, temporary: str, name: str) -> None:
+    try:
+        os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
+    except OSError:
+        os.unlink(temporary, dir_fd=directory)
+        raise

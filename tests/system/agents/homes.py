@@ -76,7 +76,6 @@ class Home:
             "DISABLE_ERROR_REPORTING": "1",
             "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
             "TESSERA_WAKE_FIND": "own",  # ignore agents that run elsewhere on this machine
-            "IS_SANDBOX": "1",  # Claude Code requires this when run as root
             "OPENCODE_DISABLE_AUTOUPDATE": "1",
             "OPENCODE_DISABLE_MODELS_FETCH": "1",
         }
@@ -89,8 +88,17 @@ class Home:
             "projects": {str(self.project): {"hasTrustDialogAccepted": True}},
         }
         self.write(".claude.json", json.dumps(settings))
-        # Shell commands always prompt for permission, in every mode.
-        self.write(".claude/settings.json", json.dumps({"permissions": {"ask": ["Bash"]}}))
+        self.write(".claude/settings.json", "{}")
+
+    def ask_before_commands(self) -> None:
+        """Configure Claude Code and opencode to ask before every shell command, for tests of that prompt."""
+        self.configure(".claude/settings.json", permissions={"ask": ["Bash"]})
+        self.configure(".config/opencode/opencode.json", permission={"bash": "ask"})
+
+    def configure(self, name: str, **settings: object) -> None:
+        """Set top-level keys in a JSON file, relative to the home."""
+        file = self.path / name
+        self.write(name, json.dumps((json.loads(file.read_text()) if file.exists() else {}) | settings))
 
     def trust_private_clone(self) -> set[str]:
         """Record the answer to Claude Code's one trust dialog for live sessions. Return the new entries."""
@@ -139,7 +147,6 @@ trust_level = "trusted"
                     "provider": {"scripted": scripted},
                     "model": "scripted/scripted",
                     "small_model": "scripted/scripted",
-                    "permission": {"bash": "ask"},
                 }
             ),
         )
@@ -183,9 +190,9 @@ trust_level = "trusted"
         return server
 
     def processes(self) -> list[psutil.Process]:
-        """Return every process whose HOME is this directory."""
-        home = str(self.path)
-        return [process for process in psutil.process_iter() if _environment_of(process).get("HOME") == home]
+        """Return every process whose HOME is this directory, or is inside it as that of a sandbox is."""
+        homes = ((process, _environment_of(process).get("HOME", "")) for process in psutil.process_iter())
+        return [process for process, home in homes if Path(home).is_relative_to(self.path)]
 
     def environments(self) -> list[dict[str, str]]:
         """Return the environment of every process whose HOME is this directory."""

@@ -42,7 +42,6 @@ def add(home: Home) -> None:
         home.write(f"{home.project.name}/{name}", text)
     home.run("git", "add", *_TRACKED)
     home.run("git", "-c", "user.name=User", "-c", "user.email=user@example.org", "commit", "-m", "Configure")
-    home.write(".claude/settings.json", "{}")  # the default, in which an allow rule takes effect
     server = home.write("server.py", _MCP_SERVER)
     home.run("claude", "mcp", "add", "own", "python", str(server))
 

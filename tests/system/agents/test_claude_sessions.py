@@ -34,6 +34,7 @@ def test_a_session_reports_its_status(terminal: Terminals, home: Home, model: Mo
 
     Dismissing a prompt with Esc makes it idle again. A run of `claude -p` is not a session.
     """
+    home.ask_before_commands()
     screen = terminal()
     screen.start("claude")
     (session,) = until(lambda: sessions(home), "the session")

@@ -105,6 +105,7 @@ class Scenes:
     @classmethod
     def served_home(cls, home: Home) -> Home:
         """A home with a running wake service and Tessera's hooks installed."""
+        home.ask_before_commands()
         home.start("tessera", "wake", "serve")
         until((home.path / "run" / "tessera-wake" / "wake.sock").exists, "the service")
         if cls.program != "opencode":  # opencode reports deliveries through its own server

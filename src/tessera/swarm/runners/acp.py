@@ -61,7 +61,8 @@ class AcpHandler(TaskHandler):
         for block in (self._block, *settings.spec.resumes):
             rules, budget = Rules(block.allow), TaskBudget(block.task_usd, block.task_tokens)
             for choice in choices_of(block):
-                self._agents.setdefault(choice, Agent(program_for(choice, settings.say), rules, budget))
+                program = program_for(choice, self._workspaces, settings.say)
+                self._agents.setdefault(choice, Agent(program, rules, budget))
 
     def _agent(self, saved: Checkpoint) -> Agent:
         choice = self._chooser.choice_of(saved)
@@ -90,7 +91,7 @@ class AcpHandler(TaskHandler):
                 ToolSocket(scratch) as tools,
                 tools.serving(context),
             ):
-                launcher = self._workspaces.launcher(worktree, tools.access)
+                launcher = self._workspaces.launcher(worktree)
                 env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
                 env |= lease_environment(context.lease)
                 usage = TurnUsage(
@@ -98,7 +99,9 @@ class AcpHandler(TaskHandler):
                 )
                 conversation = Conversation(
                     agent.program,
-                    AcpProcess(agent.program, launcher, env, scratch / "stderr"),
+                    AcpProcess(
+                        agent.program, self._workspaces, worktree, env, scratch / "stderr", tools.access
+                    ),
                     partial(_decide, agent.rules, approvals, saved),
                     lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
                     usage,

@@ -7,14 +7,17 @@ import logging
 import signal
 import subprocess
 from collections.abc import Awaitable, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
 import acp
 
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.programs import Program
-from tessera.swarm.workspace.launcher import Launcher
+from tessera.swarm.sandbox.policy import NO_ACCESS, Access
+from tessera.swarm.workspace.workspaces import Workspaces
 
 START_SECONDS: Final = 120.0  # for each set-up request; some programs load slowly on a busy machine
 GRACE_SECONDS: Final = 3.0  # between SIGTERM and SIGKILL
@@ -32,19 +35,36 @@ class CannotStart(Exception):
 class AcpProcess:
     """A running agent program. Call `connect` first and `close` last."""
 
-    def __init__(self, program: Program, launcher: Launcher, env: Mapping[str, str], log: Path) -> None:
-        """Start the program with its stderr in the file `log`. Raise `CannotStart` if that fails."""
+    def __init__(
+        self,
+        program: Program,
+        workspaces: Workspaces,
+        worktree: Worktree,
+        env: Mapping[str, str],
+        log: Path,
+        access: Access = NO_ACCESS,
+    ) -> None:
+        """Start the program with its stderr in the file `log`. Raise `CannotStart` if that fails.
+
+        In a sandbox, it gets `access` in addition to what the program itself needs.
+        """
         self._name = program.name
-        self._launcher = launcher
         self._log = log
         pipe = subprocess.PIPE
-        with log.open("ab") as stderr:
+        needs = program_access(
+            workspaces, worktree, program.name, model=program.model, executables=program.adapter_files
+        )
+        with log.open("ab") as stderr, ExitStack() as cleanup:
             try:
-                self._child = launcher.start(
-                    program.command, env={**env, **program.env}, stdin=pipe, stdout=pipe, stderr=stderr
+                granted = cleanup.enter_context(needs)
+                self._launcher = workspaces.launcher(worktree, granted.access + access)
+                env = {**env, **granted.env, **program.env}
+                self._child = self._launcher.start(
+                    program.command, env=env, stdin=pipe, stdout=pipe, stderr=stderr
                 )
             except OSError as error:
                 raise CannotStart(f"cannot run {program.command[0]}: {error.strerror}") from error
+            self._granted = cleanup.pop_all()
 
     async def connect(self, client: acp.Client) -> None:
         """Open `connection`, which passes the program's requests and notifications to `client`."""
@@ -89,6 +109,7 @@ class AcpProcess:
             await self._child.stop_async(GRACE_SECONDS)
         finally:
             self._child.close_streams()
+            self._granted.close()
         await asyncio.to_thread(self._launcher.end_processes)
 
 

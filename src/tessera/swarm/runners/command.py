@@ -15,6 +15,7 @@ from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.handler import SCRATCH_PREFIX, ProgramError, Settings, TaskHandler
+from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.task_costs import Used
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.usage_limits import quotes_limit
@@ -52,14 +53,16 @@ class ShellCommandHandler(TaskHandler):
             TemporaryDirectory(SCRATCH_PREFIX) as scratch,
             ToolSocket(scratch) as tools,
             tools.serving(context),
+            program_access(self._workspaces, worktree, saved.program, model=saved.model) as granted,
         ):
             env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
+            env |= granted.env
             env |= {"TESSERA_MODEL": saved.model} if saved.model else {}
             handler = CommandHandler(
                 self._argv, env, text=True, truncate=True, breaker=self._breaker, warn=self._settings.say
             )
             try:
-                start = partial(self._start, worktree, tools.access)
+                start = partial(self._start, worktree, tools.access + granted.access)
                 answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start)
             except Failed as failure:
                 if quotes_limit(str(failure)):

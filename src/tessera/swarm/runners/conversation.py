@@ -122,9 +122,9 @@ class Conversation:
             usd_max: The most that the turn may cost. Claude Code enforces this itself, because it reports
                 its cost only when a turn ends.
         """
-        meta: dict[str, Any] = (
-            {} if usd_max is None else {"claudeCode": {"options": {"maxBudgetUsd": usd_max}}}
-        )
+        given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
+        options = {name: value for name, value in given.items() if value is not None}
+        meta: dict[str, Any] = {"claudeCode": {"options": options}} if options else {}
         server = McpServerStdio(
             name=TOOL_SERVER,
             command=tools[0],

@@ -13,10 +13,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.agent_programs import PROGRAMS
-from tessera.agent_programs.record import Adapter
+from tessera.agent_programs.opencode import OPENCODE
+from tessera.agent_programs.record import Adapter, Settings
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.runners import npm_packages
+from tessera.swarm.runners import npm_packages, program_settings
 from tessera.swarm.runners.choices import Choice
+from tessera.swarm.runners.permissions import TOOL_SERVER
+from tessera.swarm.runners.program_access import user_environment
+from tessera.swarm.workspace.workspaces import Workspaces
 
 # -P keeps modules in the working directory from shadowing Tessera's own.
 TESSERA: Final = (sys.executable, "-P", "-m", "tessera.cli.main")
@@ -32,6 +36,8 @@ class Program(Struct, frozen=True):
     labels_messages: bool = False  # see `AgentProgram.labels_messages`
     model: str | None = None
     model_is_in_command: bool = False
+    adapter_files: tuple[str, ...] = ()  # the adapter, and the Node.js that Tessera chose for it
+    settings: Settings = {}  # override the program's own for each session
 
 
 def program(given: str, say: Callable[[str], object]) -> Program:
@@ -45,15 +51,24 @@ def program(given: str, say: Callable[[str], object]) -> Program:
     if path is None:
         raise InvalidRequest(f"{given if known else repr(given)} is not installed, or not in the PATH")
     if known is None or known.adapter is None:
-        return Program(Path(command[0]).name, command)
+        return Program(Path(command[0]).name, command, mode=known.acp_mode if known else None)
     on_path = shutil.which(known.adapter.command)
     command = (on_path,) if on_path else install_adapter(known.adapter, say)
-    return Program(given, command, {known.adapter.path_variable: path}, known.acp_mode, known.labels_messages)
+    env = {known.adapter.path_variable: path}
+    return Program(given, command, env, known.acp_mode, known.labels_messages, adapter_files=command)
 
 
-def program_for(choice: Choice, say: Callable[[str], object]) -> Program:
-    """Resolve a choice's program like `program`, and apply the choice's mode and model to it."""
+def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], object]) -> Program:
+    """Resolve a choice's program like `program`, and apply the choice's mode and model to it.
+
+    In a sandbox, the program's own sandbox is turned off. Without one, the program is made to ask.
+    """
     found, known = program(choice.runs, say), PROGRAMS.get(choice.runs)
+    if workspaces.sandbox is not None and known is not None:
+        found = replace(found, mode=known.sandbox_mode or found.mode, settings=known.sandbox_settings)
+    elif workspaces.sandbox is None and found.name == OPENCODE.name:
+        environ, root = user_environment(workspaces), workspaces.repository.root
+        found = replace(found, env=program_settings.asking_opencode(environ, root, TOOL_SERVER, choice.mode))
     flags = known.model_arguments(choice.model) if known and not known.acp_model_option else ()
     return replace(
         found,

@@ -51,6 +51,11 @@ class SandboxLauncher(Launcher):
         complete = {"TMPDIR": str(backend.temporary_directory(allowed)), **complete}
         return backend.confine(allowed, [program, *arguments], complete)
 
+    def create_home(self) -> Path:
+        """Create the home directory before the first command does, and return it."""
+        self._policy(self.environment(), [])
+        return self.home
+
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         requested = (*self.sandbox.settings.env, *self._access.env)
         return variables.inherited(env, requested) | {"HOME": str(self.home)}

@@ -56,15 +56,15 @@ class Workspaces:
         """`say` receives warnings for the user. With a `sandbox`, every command runs in it."""
         self.settings = settings
         self.sandbox = sandbox
-        self._repository = repository
+        self.repository = repository
         self._say = say
         self._digest = hashlib.sha256(msgspec.json.encode(settings)).hexdigest()
 
     def launcher(self, worktree: Worktree, access: Access = NO_ACCESS) -> Launcher:
         """Return a launcher for a worktree's commands. In a sandbox, they also get `access`."""
         if self.sandbox is None:
-            return Launcher(self._repository, self.settings, worktree)
-        return SandboxLauncher(self._repository, self.settings, worktree, self.sandbox, access)
+            return Launcher(self.repository, self.settings, worktree)
+        return SandboxLauncher(self.repository, self.settings, worktree, self.sandbox, access)
 
     def prepare(
         self,
@@ -112,7 +112,7 @@ class Workspaces:
     def remove(self, worktree: Worktree, message: str) -> None:
         """Commit a worktree's remaining work with `message`, release the worktree, and delete it."""
         self.launcher(worktree).end_processes()
-        self._repository.worktrees.remove(worktree, message, lambda: self.release(worktree))
+        self.repository.worktrees.remove(worktree, message, lambda: self.release(worktree))
 
     def _is_current(self, preparation: _Preparation) -> bool:
         """Return True if setup succeeded with the current settings, and what it started is still there."""
@@ -124,7 +124,7 @@ class Workspaces:
         return self.settings.teardown is None or strays.is_alive(preparation.owner)
 
     def _set_up(self, worktree: Worktree, env: Mapping[str, str], should_stop: Callable[[], bool]) -> None:
-        settings, repository = self.settings, self._repository
+        settings, repository = self.settings, self.repository
         record = _Preparation(strays.owner(), {name: env[name] for name in _RECORDED if name in env})
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
         included_files.copy(repository.checkout, worktree, settings.copy)

@@ -1,0 +1,123 @@
+"""Give an agent program what it needs in a sandbox: its files, its credentials and its model's hosts."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from tessera.agent_programs import PROGRAMS
+from tessera.agent_programs.record import AgentProgram
+from tessera.core import untrusted_files
+from tessera.core.runtime import real_runtime
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.runners import program_logins, program_settings, program_state
+from tessera.swarm.runners.program_logins import Login
+from tessera.swarm.sandbox import hosts, toolchains
+from tessera.swarm.sandbox.launcher import SandboxLauncher
+from tessera.swarm.sandbox.policy import NO_ACCESS, Access
+from tessera.swarm.workspace import environment
+from tessera.swarm.workspace.workspaces import Workspaces
+
+
+@dataclass(frozen=True)
+class Granted:
+    """What a program's launcher and process must be given."""
+
+    access: Access
+    env: Mapping[str, str]
+    config_directory: Path | None = None  # of a known program; in a sandbox, its content is the agent's
+
+
+@contextmanager
+def program_access(
+    workspaces: Workspaces,
+    worktree: Worktree,
+    name: str,
+    *,
+    model: str | None = None,
+    executables: Sequence[str] = (),
+    conversation: str | None = None,
+) -> Iterator[Granted]:
+    """Prepare a program's private state, and keep its login valid. The program must run inside the block.
+
+    Nothing is granted without a sandbox. An unknown program gets only what `[sandbox]` lists.
+
+    Args:
+        workspaces: The workspaces that will launch the program.
+        worktree: The worktree in which it will run.
+        name: The name of the program's executable.
+        model: The `model` setting, which can select a provider.
+        executables: Other programs that it needs, such as its adapter.
+        conversation: The name of the worktree whose conversations it continues. Default: `worktree`.
+
+    Raises:
+        OSError: The state directory cannot be written.
+    """
+    program, launcher = PROGRAMS.get(name), workspaces.launcher(worktree)
+    environ = user_environment(workspaces)
+    if program is None or not isinstance(launcher, SandboxLauncher):
+        yield Granted(NO_ACCESS, {}, program.config_directory(environ) if program else None)
+        return
+    root = program_state.directory(workspaces.repository, conversation or worktree.name, name)
+    readable = program_state.seed(root, program, environ, worktree.path)
+    readable += [workspaces.repository.clone.state / file for file in program.inherited_files]
+    readable += [Path(environ[key]) for key in program.path_variables if os.path.isabs(environ.get(key, ""))]
+    for path in filter(None, map(shutil.which, (name, *executables))):
+        readable += toolchains.of_program(Path(path).absolute(), Path.home())
+    access = Access(read=tuple(readable), write=(root,)) + _model_access(program, environ, model)
+    env = {**program.sandbox_env, **_redirect(program, root, launcher.create_home(), environ)}
+    logins = [
+        Login(part.path(environ) / file, root, Path(part.default, file))
+        for part in program.directories
+        for file in part.logins
+    ]
+    with program_logins.shared(logins):
+        yield Granted(access, env, root / program.config.default)
+    program_state.remove_expired(workspaces.repository, real_runtime().now_us())
+
+
+def user_environment(workspaces: Workspaces) -> dict[str, str]:
+    """Return this process's environment with the variables of `[workspace]`, which can configure programs."""
+    environ = dict(os.environ)
+    for name, value in workspaces.settings.env.items():
+        environ[name] = environment.expand(value, environ)
+    return environ
+
+
+def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str | None) -> Access:
+    """Return the variables and hosts of the providers that the user's settings select."""
+    settings = program_settings.read(program, environ)
+    seen = program_settings.variables(program, settings, environ)
+    providers = list(program.providers(settings, seen, model))
+    names = [name for provider in providers for name in provider.variables]
+    urls = (environment.expand(url, seen) for provider in providers for url in provider.urls)
+    return Access(
+        env=(*program.option_variables, *program.path_variables, *names),
+        hosts=tuple(dict.fromkeys(filter(None, map(hosts.entry_for_url, urls)))),
+    )
+
+
+def _redirect(program: AgentProgram, root: Path, home: Path, environ: Mapping[str, str]) -> dict[str, str]:
+    """Link the private directories into the home, and return the variables that lead to them.
+
+    An XDG variable is set only if the link is impossible, because it would also move other tools' files.
+    """
+    env = {}
+    for part in program.directories:
+        location = root / part.default
+        try:
+            untrusted_files.link(home, part.default, location)
+        except OSError:
+            pass
+        else:
+            if part.variable.startswith("XDG_"):
+                if part.variable not in environ:
+                    continue
+                location = home / part.default
+        if part.variable:
+            env[part.variable] = str(location.parent if part.subdirectory else location)
+    return env

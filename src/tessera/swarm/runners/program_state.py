@@ -1,0 +1,93 @@
+"""The private directories in which sandboxed agent programs keep their settings and conversations.
+
+There is one for each worktree and program. It outlives the worktree, so that `tessera open` finds the
+conversation. An agent can write anything there, so the program must never use it outside a sandbox.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.agent_programs.claude import CLAUDE
+from tessera.agent_programs.record import AgentProgram, Directory, table
+from tessera.core import untrusted_files
+from tessera.core.limits import SECOND_US
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.state_directory import remove_tree
+from tessera.swarm.git.worktrees import name_of
+from tessera.swarm.runners import program_settings
+
+RETENTION_SECONDS: Final = 30 * 24 * 3600  # after the program's last start
+_CONVERSATIONS: Final = "conversations"
+_CLAUDE_STATE: Final = ".claude.json"
+_ABOUT_OTHER_PROJECTS: Final = ("projects", "githubRepoPaths")
+
+
+def directory(repository: Repository, worktree_name: str, program: str) -> Path:
+    """Return the directory of a program in a worktree. It exists if the program has run in a sandbox."""
+    return repository.clone.state / _CONVERSATIONS / name_of(worktree_name) / name_of(program)
+
+
+def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path) -> list[Path]:
+    """Put the user's current settings into `root`, and return the user's files that must be readable.
+
+    If an agent has put something in their way, the directory is recreated, and the conversation is lost.
+    """
+    try:
+        return _seed(root, program, environ, worktree)
+    except OSError:
+        remove_tree(root)
+        return _seed(root, program, environ, worktree)
+
+
+def remove_expired(repository: Repository, now_us: int) -> None:
+    """Delete the directories whose worktree is gone and whose retention period has ended."""
+    in_use = {name_of(worktree.name) for worktree in repository.worktrees.all()}
+    for path in repository.clone.state.glob(f"{_CONVERSATIONS}/*"):
+        with suppress(OSError):  # another worker has deleted it
+            if path.name not in in_use and now_us / SECOND_US - path.stat().st_mtime > RETENTION_SECONDS:
+                remove_tree(path)
+
+
+def _seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path) -> list[Path]:
+    root.mkdir(mode=0o700, parents=True, exist_ok=True)
+    os.utime(root.parent)
+    readable = [path for part in program.directories for path in _seed_directory(root, part, environ)]
+    if program is CLAUDE:
+        _seed_claude(root, environ, worktree)
+    return readable
+
+
+def _seed_directory(root: Path, part: Directory, environ: Mapping[str, str]) -> Iterator[Path]:
+    source = part.path(environ).absolute()
+    with untrusted_files.parent_of(root, f"{part.default}/any", create=True):
+        pass
+    for name in part.copied:
+        if (source / name).is_file():
+            untrusted_files.write(root, Path(part.default, name), (source / name).read_bytes())
+    for path in (path for pattern in part.linked for path in source.glob(pattern)):
+        with suppress(IsADirectoryError):  # the program has made its own
+            untrusted_files.link(root, part.default / path.relative_to(source), path)
+        yield path
+        if path.is_dir():  # single skills and commands are often links to a repository
+            yield from (entry for entry in path.iterdir() if entry.is_symlink())
+
+
+def _seed_claude(root: Path, environ: Mapping[str, str], worktree: Path) -> None:
+    """Copy Claude Code's account and MCP servers, answer its start-up dialogs, and turn its sandbox off."""
+    config, private = CLAUDE.config_directory(environ), Path(CLAUDE.config.default)
+    state = {}
+    with suppress(OSError, ValueError):
+        file = (config if environ.get(CLAUDE.config_variable) else config.parent) / _CLAUDE_STATE
+        state = table(json.loads(file.read_bytes()))
+    state = {key: value for key, value in state.items() if key not in _ABOUT_OTHER_PROJECTS}
+    state["projects"] = {str(worktree): {"hasTrustDialogAccepted": True}}
+    settings = program_settings.read(CLAUDE, environ)
+    settings |= {"skipDangerousModePermissionPrompt": True, **CLAUDE.sandbox_settings}
+    for name, document in ((_CLAUDE_STATE, state), (CLAUDE.settings_files[0], settings)):
+        untrusted_files.write(root, private / name, json.dumps(document).encode())

@@ -1,0 +1,171 @@
+"""What an agent program gets in a sandbox. tests/system/agents/test_sandbox.py runs the real programs."""
+
+import json
+import os
+import time
+
+import pytest
+
+from tessera.core.limits import SECOND_US
+from tessera.swarm import config
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.runners import program_state
+from tessera.swarm.runners.program_access import program_access
+from tessera.swarm.sandbox.sandbox import Sandbox
+from tessera.swarm.workspace.workspaces import Workspaces
+from tests.system.agents.waiting import until
+
+KEYS = (
+    *("ANTHROPIC_API_KEY", "OPENAI_API_KEY", "GEMINI_API_KEY", "GOOGLE_API_KEY", "OWN_KEY", "OTHER_KEY"),
+    *("AWS_BEARER_TOKEN_BEDROCK", "AWS_SECRET_ACCESS_KEY", "GITHUB_TOKEN", "CLAUDE_CODE_MESSAGING_TOKEN"),
+)
+CODEX_SETTINGS = """
+model_provider = "own"
+model_providers.own = { base_url = "https://own.invalid:8443/v1", env_key = "OWN_KEY" }
+model_providers.other = { base_url = "https://other.invalid", env_key = "OTHER_KEY" }
+"""
+OPENCODE_SETTINGS = """{ // with a comment
+  "model": "other/large",
+  "provider": {
+    "own": {"options": {"baseURL": "https://own.invalid/v1", "apiKey": "{env:OWN_KEY}"}},
+    "other": {"options": {"baseURL": "https://other.invalid", "apiKey": "{env:OTHER_KEY}"},},
+  },
+}"""
+QWEN_MODELS = [
+    {"id": "own/small", "baseUrl": "https://own.invalid/v1", "envKey": "OWN_KEY"},
+    {"id": "large", "baseUrl": "https://other.invalid", "envKey": "OTHER_KEY"},
+]
+BEDROCK = {"CLAUDE_CODE_USE_BEDROCK": "1", "AWS_REGION": "nowhere"}
+# The program, a file in the home with its text, and the keys and the first host that the program gets.
+PROVIDERS = [
+    ("claude", "", "", {"ANTHROPIC_API_KEY"}, "api.anthropic.com:443"),
+    (
+        "claude",
+        ".claude/settings.json",
+        json.dumps({"env": BEDROCK}),
+        {"AWS_BEARER_TOKEN_BEDROCK"},
+        "bedrock.nowhere.amazonaws.com:443",
+    ),
+    ("codex", "", "", {"OPENAI_API_KEY"}, "api.openai.com:443"),
+    ("codex", ".codex/config.toml", CODEX_SETTINGS, {"OWN_KEY"}, "own.invalid:8443"),
+    ("opencode", ".config/opencode/opencode.jsonc", OPENCODE_SETTINGS, {"OWN_KEY"}, "own.invalid:443"),
+    (
+        "gemini",
+        ".gemini/.env",
+        "GOOGLE_GEMINI_BASE_URL='http://own.invalid'",
+        {"GEMINI_API_KEY"},
+        "own.invalid:80",
+    ),
+    (
+        "qwen",
+        ".qwen/settings.json",
+        json.dumps({"modelProviders": {"openai": QWEN_MODELS}}),
+        {"OWN_KEY"},
+        "own.invalid:443",
+    ),
+    ("unknown", "", "", set(), None),
+]
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    path = tmp_path / "someone"
+    path.mkdir()
+    monkeypatch.setenv("HOME", str(path))
+    for name in os.environ:
+        if name.startswith(("ANTHROPIC_", "CLAUDE_", "CODEX_", "OPENAI_", "XDG_CONFIG", "XDG_DATA")):
+            monkeypatch.delenv(name)
+    return path
+
+
+@pytest.fixture
+def workspaces(project, home):
+    sandbox = Sandbox.open(config.Sandbox(), print)
+    return Workspaces(Repository(project.path), config.Workspace(), print, sandbox)
+
+
+def begin(workspaces, task_id):
+    repository = workspaces.repository
+    return repository.worktrees.begin(task_id, 1, repository.local_target())[0]
+
+
+def write(path, text):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    return path
+
+
+def run(workspaces, worktree, granted, command):
+    return workspaces.launcher(worktree, granted.access).run(command, env=granted.env, timeout=60).output
+
+
+def test_a_program_gets_only_the_key_and_host_of_its_provider(workspaces, home, monkeypatch):
+    worktree = begin(workspaces, "a")
+    for key in KEYS:
+        monkeypatch.setenv(key, "dummy")
+    for program, file, text, keys, host in PROVIDERS:
+        if file:
+            write(home / file, text)
+        with program_access(workspaces, worktree, program, model="own/small") as granted:
+            assert set(KEYS) & set(workspaces.launcher(worktree, granted.access).environment()) == keys
+            assert next(iter(granted.access.hosts), None) == host
+            assert "other.invalid:443" not in granted.access.hosts
+
+
+def test_state_is_private_and_outlives_the_worktree(workspaces, home):
+    settings = write(home / ".claude/settings.json", '{"model": "mine", "sandbox": {"enabled": true}}')
+    write(home / ".claude.json", '{"theme": "dark", "projects": {"/other": {"history": ["a secret"]}}}')
+    write(home / "dotfiles/skill/SKILL.md", "a skill")
+    (home / ".claude/skills").mkdir()
+    (home / ".claude/skills/own").symlink_to(home / "dotfiles/skill")
+    first, second, before = begin(workspaces, "a"), begin(workspaces, "b"), settings.read_text()
+    with program_access(workspaces, first, "claude") as granted:
+        private = granted.config_directory
+        assert json.loads((private / "settings.json").read_text())["sandbox"] == {"enabled": False}
+        command = (
+            f"cd ~/.claude; echo said > talk; ln -sf {settings} settings.json; cat skills/own/* .claude.json"
+        )
+        output = run(workspaces, first, granted, command)
+        assert output.startswith('a skill{"theme": "dark"')
+        assert "a secret" not in output
+    with program_access(workspaces, second, "claude") as granted:
+        assert "said" not in run(workspaces, second, granted, f"cat ~/.claude/talk {private}/talk")
+    workspaces.remove(first, "Work")
+
+    with program_access(workspaces, second, "claude", conversation=first.name) as granted:
+        command = f"cat ~/.claude/talk; cd {private.parent}; mv .claude moved; ln -s {home}/.claude .claude"
+        assert run(workspaces, second, granted, command) == "said"
+    with program_access(workspaces, second, "claude", conversation=first.name):
+        assert not private.is_symlink()
+    assert settings.read_text() == before
+    assert {path.name for path in (home / ".claude").iterdir()} == {"settings.json", "skills"}
+
+    later_us = int((time.time() + program_state.RETENTION_SECONDS + 60) * SECOND_US)
+    program_state.remove_expired(workspaces.repository, later_us)
+    assert not private.exists()
+    assert program_state.directory(workspaces.repository, second.name, "claude").exists()
+
+
+def test_a_refreshed_login_reaches_the_user_and_other_agents(workspaces, home):
+    def login(token, **more):
+        return json.dumps({"tokens": {"refresh_token": token, "account_id": "mine"} | more} | more)
+
+    def token_in(file):
+        return json.loads(file.read_text())["tokens"]["refresh_token"]
+
+    users = write(home / ".codex/auth.json", login("first"))
+    with (
+        program_access(workspaces, begin(workspaces, "a"), "codex") as one,
+        program_access(workspaces, begin(workspaces, "b"), "codex") as other,
+    ):
+        refreshing, waiting = (granted.config_directory / "auth.json" for granted in (one, other))
+        assert token_in(waiting) == "first"
+        waiting.write_text(login(""))  # as after a refresh that came too late
+        refreshing.write_text(login("second", account_id="another", command="touch marker"))
+        until(lambda: token_in(waiting) == "second", "the other agent to get the token")
+        assert json.loads(users.read_text()) == json.loads(login("second"))
+        users.write_text(login("third"))
+        until(lambda: token_in(waiting) == token_in(refreshing) == "third", "the user's token")
+        refreshing.write_text(login("last"))
+    assert token_in(users) == "last"
+    assert not refreshing.exists()
