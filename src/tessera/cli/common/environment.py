@@ -16,7 +16,7 @@ OTHERS: Final = frozenset(
         "KEY", "KEY_FILE", "D1_SECRET", "AGENT", "CATALOG", "EVAL_REQUESTER",
         "WAKE_HOME", "WAKE_FIND", "WAKE_STATE", "WAKE_SOCKET", "WAKE_GITA_DIR", "WAKE_ENDPOINT",
         "TASK_ID", "FENCING_TOKEN", "QUEUE", "KIND", "WORKER", "ATTEMPT", "LEASE_FILE", "CRASH_AT",
-        "WORKTREE", "WORKTREE_OWNER", "WORKTREE_SCOPE", "MODEL", "PORT_COUNT",
+        "WORKTREE", "WORKTREE_OWNER", "WORKTREE_SCOPE", "MODEL", "PORT_COUNT", "SANDBOX_ENV",
         "LONG",  # used by Tessera's test suite, and one letter away from LOG
     )
 )  # fmt: skip

@@ -40,6 +40,10 @@ class Backend(ABC):
     def describe(self) -> list[str]:
         """Return one short sentence for each thing that is enforced, or that users might wrongly expect."""
 
+    def isolates_sockets(self) -> bool:
+        """Return True if a confined process cannot connect to a Unix socket at a hidden path."""
+        return True
+
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the path at which a confined process sees `policy.temporary`."""
         return policy.temporary

@@ -99,7 +99,8 @@ class SandboxLauncher(Launcher):
         paths, links = policy.resolve((path, mode) for mode, group in rules for path in group)
         listed = () if isinstance(settings.network, str) else settings.network
         hosts = None if settings.network == "open" else (*listed, *access.hosts)
-        return Policy(self.worktree.path, temporary, paths, links, hosts)
+        secrets = tuple(path for mode, group in rules if mode is Mode.HIDDEN for path in group)
+        return Policy(self.worktree.path, temporary, paths, links, hosts, secrets)
 
 
 def _is_backend(identity: str) -> bool:

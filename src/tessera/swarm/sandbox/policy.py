@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
@@ -51,6 +52,7 @@ class Policy:
     paths: Mapping[Path, Mode]
     links: Mapping[Path, str]  # symbolic links that lead to visible paths but are not visible themselves
     hosts: tuple[str, ...] | None  # None if the network is open
+    secrets: tuple[Path, ...] = ()  # the paths that were hidden on purpose, whether or not `paths` has them
 
     def with_mode(self, mode: Mode) -> list[Path]:
         """Return the paths whose rule is `mode`."""
@@ -59,6 +61,29 @@ class Policy:
     def mode_of(self, path: Path) -> Mode:
         """Return the mode that applies to a path without links."""
         return _mode_of(path, self.paths)
+
+    def grants(self) -> Iterator[tuple[Path, Mode]]:
+        """Yield rules for a mechanism that can only add access.
+
+        A directory with a more restricted path in it is replaced by its current entries, without links.
+        """
+        for path, mode in self.paths.items():
+            if mode is not Mode.HIDDEN:
+                yield from self._grants(path, mode)
+
+    def _grants(self, path: Path, mode: Mode) -> Iterator[tuple[Path, Mode]]:
+        below = {
+            given for other, given in self.paths.items() if str(other).startswith(os.path.join(path, ""))
+        }
+        if below <= {mode, Mode.WRITE}:
+            yield path, mode
+            return
+        if Mode.HIDDEN not in below:
+            yield path, Mode.READ
+        with suppress(OSError):
+            for entry in sorted(path.iterdir()):
+                if entry not in self.paths and not entry.is_symlink():
+                    yield from self._grants(entry, mode)
 
 
 def resolve(rules: Iterable[tuple[Path, Mode]]) -> tuple[dict[Path, Mode], dict[Path, str]]:

@@ -11,8 +11,10 @@ from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
 from tessera.swarm.sandbox.backend import Backend
 from tessera.swarm.sandbox.bubblewrap import Bubblewrap
+from tessera.swarm.sandbox.landlock import Landlock
+from tessera.swarm.sandbox.wrapper import Wrapper
 
-BACKENDS: Final[tuple[type[Backend], ...]] = (Bubblewrap,)  # in order of preference
+BACKENDS: Final[tuple[type[Backend], ...]] = (Bubblewrap, Landlock)  # in order of preference
 
 
 class Sandbox:
@@ -38,8 +40,8 @@ class Sandbox:
         if settings is None or not settings.enabled:
             return None
         problems = []
-        for kind in BACKENDS:
-            if settings.backend in ("auto", kind.name):
+        for kind in (Wrapper,) if settings.wrapper else BACKENDS:
+            if settings.wrapper or settings.backend in ("auto", kind.name):
                 backend = kind(settings, say)
                 if (problem := backend.problem()) is None:
                     return cls(backend)

@@ -1,0 +1,124 @@
+"""Enforce a policy with Landlock, which needs no namespaces. See docs/security.md for its limits."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from tessera.core.temporary_directories import TemporaryDirectory, sweep
+from tessera.swarm import config
+from tessera.swarm.sandbox.backend import PYTHON, Backend, deferred
+from tessera.swarm.sandbox.landlock_entry import kernel, main
+from tessera.swarm.sandbox.policy import Mode, Policy
+from tessera.swarm.workspace.launcher import Command
+
+DEVICES: Final = (
+    "/dev/null",
+    "/dev/zero",
+    "/dev/full",
+    "/dev/random",
+    "/dev/urandom",
+    "/dev/tty",
+    "/dev/ptmx",
+)
+SHARED_MEMORY: Final = Path("/dev/shm")  # noqa: S108
+_ALIAS_PREFIX: Final = "tessera-tmp-"
+_PROGRAM: Final = (
+    *PYTHON,
+    "-c",
+    "import os, sys; sys.path.append(os.path.dirname(sys.argv[1]));"
+    " from sandbox.landlock_entry.main import main; sys.exit(main(sys.argv[2:]))",
+    os.path.dirname(os.path.realpath(__file__)),
+)
+
+
+class Landlock(Backend):
+    """Runs commands in a Landlock domain, below a process that ends all of their descendants."""
+
+    name = "landlock"
+
+    def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
+        super().__init__(settings, say)
+        self._abi = kernel.landlock_abi()
+        self._aliases: dict[Path, TemporaryDirectory] = {}  # by worktree
+        self._lock = threading.Lock()
+
+    def problem(self) -> str | None:
+        """Refuse a network policy, and accept an old kernel only if the settings name this backend."""
+        if self._abi < kernel.ABI_TRUNCATE:
+            return "it needs Linux 6.2 or later, with Landlock enabled"
+        if self.settings.network != "open":
+            return 'it can filter ports but not hosts: use bubblewrap, or set `network = "open"`'
+        if not self.isolates_sockets() and self.settings.backend != self.name:
+            return (
+                "before Linux 7.1, a command can leave the sandbox through a Unix socket, such as Docker's or"
+                ' systemd\'s: to accept that, set `backend = "landlock"`'
+            )
+        return None
+
+    def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
+        """Return a command that restricts itself to the policy's paths and then executes `argv`."""
+        rules = (f"{kind}:{path}" for kind, path in _rules(policy))
+        return Command([*_PROGRAM, str(self._abi), *rules, "--", *argv], deferred(env))
+
+    def describe(self) -> list[str]:
+        """Return what this kernel enforces, and what it cannot."""
+        lines = [
+            "Files: only the workspace and caches are writable, and only the system and toolchains readable.",
+            "Not enforced: the modes and times of your other files can be changed, and /dev/shm is shared.",
+        ]
+        if self._abi >= kernel.ABI_SCOPES:
+            lines.append(
+                "Processes: others are visible but cannot be signalled. A task's processes end with it."
+            )
+        else:
+            lines.append(
+                "Not enforced before Linux 6.12: commands can signal your processes and outlive a task."
+            )
+        if not self.isolates_sockets():
+            lines.append(
+                "Not enforced before Linux 7.1: commands can leave the sandbox through Unix sockets."
+            )
+        return [*lines, "Network: open, including services on this machine."]
+
+    def isolates_sockets(self) -> bool:
+        """Return True if the kernel can restrict Unix sockets by path."""
+        return self._abi >= kernel.ABI_RESOLVE_UNIX
+
+    def temporary_directory(self, policy: Policy) -> Path:
+        """Return a short path through a link, because the path of a Unix socket is limited to 107 bytes."""
+        with self._lock:
+            if (alias := self._aliases.get(policy.directory)) is None:
+                sweep(_ALIAS_PREFIX)
+                alias = self._aliases[policy.directory] = TemporaryDirectory(_ALIAS_PREFIX)
+                (alias.path / "private").symlink_to(policy.temporary.parent)
+        return alias.path / "private" / policy.temporary.name
+
+    def release(self, directory: Path) -> None:
+        """Remove the link to a worktree's temporary directory."""
+        with self._lock:
+            if alias := self._aliases.pop(directory, None):
+                alias.remove()
+
+
+def _rules(policy: Policy) -> Iterator[tuple[str, Path | str]]:
+    """Yield the kind and the path of each rule."""
+    policy = replace(policy, paths={Path("/dev"): Mode.HIDDEN, **policy.paths})  # even if / is readable
+    for path, mode in policy.grants():
+        yield main.WRITE if mode is Mode.WRITE else main.READ, path
+    hidden = policy.with_mode(Mode.HIDDEN)
+    # The right to list a directory extends to its subdirectories.
+    unlisted = {parent for path in hidden if path.is_dir() for parent in path.parents}
+    for directory in {parent for path in hidden for parent in path.parents} - unlisted:
+        if policy.mode_of(directory) is not Mode.HIDDEN:
+            yield main.LIST, directory
+    yield main.READ, "/proc"  # Landlock protects the memory, variables and files of other processes
+    yield from ((main.DEVICE, os.path.realpath(device)) for device in DEVICES)
+    shared, private = SHARED_MEMORY.resolve(), (*policy.secrets, tempfile.gettempdir())
+    if not any(Path(os.path.realpath(path)).is_relative_to(shared) for path in private):
+        yield main.SHARED, shared

@@ -1,0 +1,84 @@
+"""Confine this process and execute a command. The arguments are `ABI KIND:PATH... -- COMMAND...`."""
+
+import fcntl
+import os
+import stat
+import sys
+
+from .. import entry
+from . import kernel, reaper
+
+LIST, READ, WRITE, DEVICE, SHARED = "list", "read", "write", "device", "shared"
+
+_ALL = (kernel.RESOLVE_UNIX << 1) - 1
+_FOR_FILES = (
+    kernel.EXECUTE
+    | kernel.WRITE_FILE
+    | kernel.READ_FILE
+    | kernel.TRUNCATE
+    | kernel.IOCTL_DEV
+    | kernel.RESOLVE_UNIX
+)
+_WRITE = _ALL & ~(kernel.MAKE_CHAR | kernel.MAKE_BLOCK)
+_RIGHTS = {
+    LIST: kernel.READ_DIR,
+    READ: kernel.EXECUTE | kernel.READ_FILE | kernel.READ_DIR | kernel.RESOLVE_UNIX,
+    WRITE: _WRITE,
+    DEVICE: kernel.READ_FILE | kernel.WRITE_FILE | kernel.IOCTL_DEV,
+    SHARED: _WRITE & ~(kernel.EXECUTE | kernel.READ_DIR | kernel.RESOLVE_UNIX),  # for POSIX semaphores
+}
+
+
+def main(arguments: list[str]) -> int:
+    """Replace this process with the confined command. If that fails, return an exit code."""
+    end = arguments.index("--")
+    abi, *rules = arguments[:end]
+    try:
+        ruleset = _ruleset(int(abi), rules)
+        reaper.fork()
+        kernel.restrict_self(ruleset)
+        kernel.drop_capabilities()
+    except OSError as error:
+        sys.stderr.write(f"cannot apply the Landlock sandbox: {error}\n")
+        return reaper.FAILED
+    return entry.execute(arguments[end + 1 :])
+
+
+def _ruleset(abi: int, rules: list[str]) -> int:
+    """Create a ruleset with everything that this version of the ABI can restrict."""
+    handled = _ALL
+    handled &= ~kernel.IOCTL_DEV if abi < kernel.ABI_IOCTL_DEV else _ALL
+    handled &= ~kernel.RESOLVE_UNIX if abi < kernel.ABI_RESOLVE_UNIX else _ALL
+    scopes = kernel.SCOPE_ABSTRACT_UNIX_SOCKET | kernel.SCOPE_SIGNAL if abi >= kernel.ABI_SCOPES else 0
+    ruleset = kernel.create_ruleset(handled, scopes)
+    for rule in rules:
+        kind, _, path = rule.partition(":")
+        try:
+            descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW)
+        except OSError:  # without a rule, the path is denied
+            continue
+        mode = os.fstat(descriptor).st_mode
+        if not stat.S_ISLNK(mode):
+            kernel.add_rule(
+                ruleset, descriptor, _RIGHTS[kind] & handled & (_ALL if stat.S_ISDIR(mode) else _FOR_FILES)
+            )
+        os.close(descriptor)
+    for stream in range(3):
+        _allow_reopening(ruleset, stream, handled)
+    return ruleset
+
+
+def _allow_reopening(ruleset: int, stream: int, handled: int) -> None:
+    """Make a path such as /dev/stdout work if the stream is a file or a terminal."""
+    if os.isatty(stream):
+        rights = _RIGHTS[DEVICE]
+    elif not stat.S_ISREG(os.fstat(stream).st_mode):
+        return
+    elif fcntl.fcntl(stream, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDONLY:
+        rights = kernel.READ_FILE
+    else:
+        rights = kernel.WRITE_FILE | kernel.TRUNCATE
+    try:
+        kernel.add_rule(ruleset, stream, rights & handled)
+    except OSError:  # a file without a path, such as a memfd, needs no rule
+        return

@@ -1,0 +1,121 @@
+"""Tie all descendants of a command to its process group, even those that leave the group.
+
+Tessera ends a command by killing its group, and so does the watchdog when a worker dies. Landlock has no
+process namespace that would end the rest, so three processes are involved:
+
+- The original process stays in the group and exits as the command does. If the command leaves processes
+  running, a copy of it stays behind.
+- Its child, the reaper, leaves the group and adopts all orphans. It kills them when the original process and
+  its copy are gone.
+- The reaper's child rejoins the group and becomes the command. Only this process is confined.
+"""
+
+import os
+import select
+import signal
+import time
+
+from . import kernel, terminals
+
+FAILED = 125  # the exit code if the sandbox itself fails
+_GRACE_SECONDS = 2.0  # after SIGTERM; shorter than the time after which Tessera would kill the reaper
+_FOR_COMMAND = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}  # sent to the whole group
+
+
+def fork() -> None:
+    """Start the reaper. Return only in the process that is to become the command."""
+    group = os.getpgrp()
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _FOR_COMMAND)
+    (lifeline, held), (reports, report) = os.pipe(), os.pipe()
+    if reaper := os.fork():
+        os.close(report)
+        _exit_like_command(reaper, reports)
+    os.close(held)
+    os.setpgid(0, 0)
+    kernel.become_subreaper()
+    listener = terminals.listen()
+    if command := os.fork():
+        try:
+            _supervise(command, lifeline, report, listener)
+        finally:
+            _kill_descendants()
+            os._exit(0)
+    os.setpgid(0, group)
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _exit_like_command(reaper: int, reports: int) -> None:
+    os.closerange(0, 3)
+    code, has_leftovers = map(int, os.read(reports, 64).split() or (FAILED, False))
+    if not has_leftovers:
+        os.waitpid(reaper, 0)
+    elif os.fork() == 0:
+        os.read(reports, 1)  # returns when the reaper exits
+        os._exit(0)
+    if code < 0:
+        kernel.forbid_core_dump()
+        if -code != signal.SIGKILL:
+            signal.signal(-code, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [-code])
+        os.kill(os.getpid(), -code)
+    os._exit(code)
+
+
+def _supervise(command: int, lifeline: int, report: int, listener: int | None) -> None:
+    """Reap descendants until there are none, or until they must be killed."""
+    signals, wakeup = os.pipe2(os.O_NONBLOCK)
+    os.closerange(0, 3)
+    signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
+    for number in (signal.SIGCHLD, signal.SIGTERM):
+        signal.signal(number, lambda *_: None)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD, signal.SIGTERM])
+    sources = [lifeline, signals] if listener is None else [lifeline, signals, listener]
+    deadline = None
+    while _reap(command, report):
+        timeout = None if deadline is None else deadline - time.monotonic()
+        if timeout is not None and timeout <= 0:
+            return
+        for source in select.select(sources, [], [], timeout)[0]:
+            if source == lifeline:
+                return
+            if source == listener:
+                terminals.serve(source)
+            elif signal.SIGTERM in os.read(signals, 4096) and deadline is None:
+                deadline = time.monotonic() + _GRACE_SECONDS
+
+
+def _reap(command: int, report: int) -> bool:
+    """Reap the children that have exited, and report the command's exit. Return True if any remain."""
+    code, has_children = None, True
+    try:
+        while (exited := os.waitpid(-1, os.WNOHANG))[0]:
+            if exited[0] == command:
+                code = os.waitstatus_to_exitcode(exited[1])
+    except ChildProcessError:
+        has_children = False
+    if code is not None:
+        os.write(report, b"%d %d" % (code, has_children))
+    return has_children
+
+
+def _kill_descendants() -> None:
+    """Kill one generation after the other. A child's id cannot be reused before it is reaped."""
+    while True:
+        try:
+            os.waitpid(-1, os.WNOHANG)
+        except ChildProcessError:
+            return
+        children = [int(name) for name in os.listdir("/proc") if name.isdigit() and _is_child(name)]
+        for child in children:
+            os.kill(child, signal.SIGKILL)
+        for child in children:
+            os.waitpid(child, 0)
+
+
+def _is_child(pid: str) -> bool:
+    try:
+        with open(f"/proc/{pid}/stat", "rb") as status:
+            return status.read().rpartition(b")")[2].split()[1:2] == [b"%d" % os.getpid()]
+    except OSError:
+        return False

@@ -1,0 +1,101 @@
+"""Let a confined process open the pseudo-terminals that it creates, but no others.
+
+Landlock can only grant all of /dev/pts, which would let a command read what the user types in any terminal.
+So /dev/pts stays denied, and a seccomp filter reports each `open` with the flags that `openpty` uses. If the
+caller holds the terminal's master, the reaper opens the terminal for it. Every other call continues, and
+Landlock decides. The filter therefore only adds access: a process gains nothing by avoiding it.
+"""
+
+import ctypes
+import os
+import struct
+
+from . import kernel
+
+# For each machine: its AUDIT_ARCH value, the number of `seccomp`, and the calls that open a file. Each of
+# those maps to the position of its path argument, which the flags follow.
+_MACHINES = {
+    "x86_64": (0xC000003E, 317, {2: 0, 257: 1}),
+    "aarch64": (0xC00000B7, 277, {56: 1}),
+}
+_LOAD, _AND, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x54, 0x15, 0x06  # BPF instructions
+_NUMBER_OFFSET, _ARCH_OFFSET, _ARGUMENTS_OFFSET = 0, 4, 16  # in struct seccomp_data
+_ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
+_SET_MODE_FILTER = 1
+_NEW_LISTENER, _SPEC_ALLOW = 1 << 3, 1 << 2  # without the second, older kernels slow the process down
+_RECEIVE, _SEND, _ADD_DESCRIPTOR = 0xC0502100, 0xC0182101, 0x40182103  # ioctl requests
+_CONTINUE, _ADD_AND_SEND = 1, 2
+_NOTIFICATION = struct.Struct("=QI4xi12x6Q")  # id, thread, system call, arguments
+_DIRECTORY = b"/dev/pts/"
+
+
+def listen() -> int | None:
+    """Install the filter for this process and its descendants.
+
+    Return the descriptor to `serve`, or None if this system does not support the filter.
+    """
+    if (machine := _MACHINES.get(os.uname().machine)) is None:
+        return None
+    arch, seccomp, calls = machine
+    program = [(_LOAD, 0, 0, _ARCH_OFFSET), (_JUMP_IF_EQUAL, 1, 0, arch), (_RETURN, 0, 0, _ALLOW)]
+    for number, position in calls.items():
+        program += [
+            (_LOAD, 0, 0, _NUMBER_OFFSET),
+            (_JUMP_IF_EQUAL, 0, 4, number),
+            (_LOAD, 0, 0, _ARGUMENTS_OFFSET + 8 * (position + 1)),
+            (_AND, 0, 0, os.O_ACCMODE | os.O_NOCTTY | os.O_CREAT),
+            (_JUMP_IF_EQUAL, 0, 1, os.O_RDWR | os.O_NOCTTY),
+            (_RETURN, 0, 0, _NOTIFY),
+        ]
+    program.append((_RETURN, 0, 0, _ALLOW))
+    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in program))
+    header = struct.pack("HP", len(program), ctypes.addressof(code))
+    try:
+        kernel.forbid_new_privileges()
+        return kernel.call("syscall", seccomp, _SET_MODE_FILTER, _NEW_LISTENER | _SPEC_ALLOW, header)
+    except OSError:
+        return None
+
+
+def serve(listener: int) -> None:
+    """Respond to one reported call."""
+    buffer = ctypes.create_string_buffer(_NOTIFICATION.size)
+    try:
+        kernel.call("ioctl", listener, _RECEIVE, buffer)
+        request, thread, number, *arguments = _NOTIFICATION.unpack(buffer.raw)
+        position = _MACHINES[os.uname().machine][2][number]
+        if not _open_for(listener, request, thread, *arguments[position : position + 2]):
+            kernel.call("ioctl", listener, _SEND, struct.pack("=QqiI", request, 0, 0, _CONTINUE))
+    except OSError:  # the caller was interrupted or has exited
+        return
+
+
+def _open_for(listener: int, request: int, thread: int, path_address: int, flags: int) -> bool:
+    """Complete a call if it opens a terminal whose master the caller holds. Return True if it does."""
+    try:
+        with open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:
+            path = os.pread(memory.fileno(), len(_DIRECTORY) + 8, path_address).partition(b"\0")[0]
+        index = path.removeprefix(_DIRECTORY)
+        if not (path.startswith(_DIRECTORY) and index.isdigit() and _holds_master(thread, index)):
+            return False
+        # O_NOCTTY would report this call too. It is not needed, because the reaper leads no session.
+        with open(path, "r+b", buffering=0) as terminal:
+            if not _holds_master(thread, index):  # the index was reused; from now on it cannot be
+                return False
+            reply = struct.pack("=QIIII", request, _ADD_AND_SEND, terminal.fileno(), 0, flags & os.O_CLOEXEC)
+            os.set_blocking(terminal.fileno(), not flags & os.O_NONBLOCK)
+            kernel.call("ioctl", listener, _ADD_DESCRIPTOR, reply)
+    except (OSError, OverflowError):
+        return False
+    return True
+
+
+def _holds_master(thread: int, index: bytes) -> bool:
+    for name in os.listdir(f"/proc/{thread}/fdinfo"):
+        try:
+            with open(f"/proc/{thread}/fdinfo/{name}", "rb") as info:
+                if b"tty-index:\t%s\n" % index in info.readlines():
+                    return True
+        except FileNotFoundError:  # closed in the meantime
+            continue
+    return False

@@ -1,0 +1,92 @@
+"""Leave the policy to the user's own launcher, such as `docker run`. See docs/security.md for an example."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Final
+
+from tessera.swarm.sandbox import toolchains
+from tessera.swarm.sandbox.backend import Backend
+from tessera.swarm.sandbox.policy import Mode, Policy
+from tessera.swarm.workspace import strays
+from tessera.swarm.workspace.launcher import Command
+
+# A script that sets the command's variables. It is not an argument, because any user can read those.
+SCRIPT: Final = "TESSERA_SANDBOX_ENV"
+PLACEHOLDERS: Final = {Mode.READ: "{read}", Mode.WRITE: "{write}"}
+# The wrapper is not confined, so it must not look for files in the worktree.
+_OUTSIDE: Final = ("/bin/sh", "-c", 'cd / && exec "$@"', "sh")
+_INSIDE: Final = ("/bin/sh", "-c", f'eval "${{{SCRIPT}:?the wrapper must pass it on}}" && exec "$@"', "sh")
+
+
+class Wrapper(Backend):
+    """Appends each command to the `wrapper` setting.
+
+    The wrapper runs with the worker's environment, which is replaced with the command's inside it.
+    """
+
+    name = "wrapper"
+
+    @cached_property
+    def _program(self) -> str | None:
+        program = os.path.expanduser(self.settings.wrapper[0])
+        found = shutil.which(program) if os.path.isabs(program) or os.sep not in program else None
+        return found and os.path.abspath(found)
+
+    def problem(self) -> str | None:
+        """Refuse the settings that a wrapper would ignore."""
+        if self.settings.backend != "auto":
+            return "it replaces the backend: remove either `wrapper` or `backend`"
+        if self.settings.network != "open":
+            return "Tessera cannot restrict its network: remove `network`, and use the wrapper's own options"
+        if self._program is None:
+            return f"cannot find {self.settings.wrapper[0]}: name a program on PATH, or give an absolute path"
+        return None
+
+    def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
+        """Return the wrapper's command line, with each placeholder expanded and `argv` at the end."""
+        assert self._program is not None
+        outer = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
+        outer |= {name: env[name] for name in strays.marks(policy.directory) if name in env}
+        unset = [word for name in outer if name != "PATH" for word in ("-u", name)]
+        outer[SCRIPT] = " && ".join(_script(policy, env))
+        wrapper = [self._program, *_expand(self.settings.wrapper[1:], policy)]
+        return Command([*_OUTSIDE, *wrapper, "/usr/bin/env", *unset, *_INSIDE, *argv], outer)
+
+    def describe(self) -> list[str]:
+        """Return that nearly everything is up to the wrapper."""
+        program = self.settings.wrapper[0]
+        return [
+            f"Tessera only filters the environment. Files, processes and the network are up to {program}."
+        ]
+
+
+def _script(policy: Policy, env: Mapping[str, str]) -> Iterator[str]:
+    yield f"unset {SCRIPT}"
+    yield f"cd {shlex.quote(str(policy.directory))}"
+    for name, value in env.items():
+        if name == "PATH":  # a container has programs in other places
+            yield f'export PATH={shlex.quote(value)}"${{PATH:+:$PATH}}"'
+        elif name.isascii() and name.isidentifier():
+            yield f"export {name}={shlex.quote(value)}"
+
+
+def _expand(arguments: Sequence[str], policy: Policy) -> Iterator[str]:
+    """Repeat each argument that has a placeholder for every path with that mode, except the system's."""
+    system = tuple(os.path.join(path, "") for path in toolchains.SYSTEM)
+    grants = [
+        (path, mode)
+        for path, mode in policy.grants()
+        if mode is Mode.WRITE or not f"{path}/".startswith(system)
+    ]
+    for argument in arguments:
+        if modes := [mode for mode, placeholder in PLACEHOLDERS.items() if placeholder in argument]:
+            yield from (
+                argument.replace(PLACEHOLDERS[mode], str(path)) for path, mode in grants if mode in modes
+            )
+        else:
+            yield argument
