@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import os
 import tempfile
-import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from tessera.core.temporary_directories import TemporaryDirectory, sweep
 from tessera.swarm import config
 from tessera.swarm.sandbox.backend import PYTHON, Backend, deferred
 from tessera.swarm.sandbox.landlock_entry import kernel, main
 from tessera.swarm.sandbox.policy import Mode, Policy
+from tessera.swarm.sandbox.short_paths import ShortPaths
 from tessera.swarm.workspace.launcher import Command
 
 DEVICES: Final = (
@@ -27,7 +26,6 @@ DEVICES: Final = (
     "/dev/ptmx",
 )
 SHARED_MEMORY: Final = Path("/dev/shm")  # noqa: S108
-_ALIAS_PREFIX: Final = "tessera-tmp-"
 _PROGRAM: Final = (
     *PYTHON,
     "-c",
@@ -45,8 +43,7 @@ class Landlock(Backend):
     def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
         super().__init__(settings, say)
         self._abi = kernel.landlock_abi()
-        self._aliases: dict[Path, TemporaryDirectory] = {}  # by worktree
-        self._lock = threading.Lock()
+        self._short_paths = ShortPaths()
 
     def problem(self) -> str | None:
         """Refuse a network policy, and accept an old kernel only if the settings name this backend."""
@@ -91,19 +88,12 @@ class Landlock(Backend):
         return self._abi >= kernel.ABI_RESOLVE_UNIX
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short path through a link, because the path of a Unix socket is limited to 107 bytes."""
-        with self._lock:
-            if (alias := self._aliases.get(policy.directory)) is None:
-                sweep(_ALIAS_PREFIX)
-                alias = self._aliases[policy.directory] = TemporaryDirectory(_ALIAS_PREFIX)
-                (alias.path / "private").symlink_to(policy.temporary.parent)
-        return alias.path / "private" / policy.temporary.name
+        """Return a short path that leads to `policy.temporary`."""
+        return self._short_paths.temporary_directory(policy)
 
     def release(self, directory: Path) -> None:
-        """Remove the link to a worktree's temporary directory."""
-        with self._lock:
-            if alias := self._aliases.pop(directory, None):
-                alias.remove()
+        """Remove the short path of a worktree's temporary directory."""
+        self._short_paths.release(directory)
 
 
 def _rules(policy: Policy) -> Iterator[tuple[str, Path | str]]:
@@ -119,6 +109,6 @@ def _rules(policy: Policy) -> Iterator[tuple[str, Path | str]]:
             yield main.LIST, directory
     yield main.READ, "/proc"  # Landlock protects the memory, variables and files of other processes
     yield from ((main.DEVICE, os.path.realpath(device)) for device in DEVICES)
-    shared, private = SHARED_MEMORY.resolve(), (*policy.secrets, tempfile.gettempdir())
+    shared, private = SHARED_MEMORY.resolve(), (*policy.secrets, Path(tempfile.gettempdir()))
     if not any(Path(os.path.realpath(path)).is_relative_to(shared) for path in private):
         yield main.SHARED, shared

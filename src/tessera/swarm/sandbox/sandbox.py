@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
+import psutil
+
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
 from tessera.swarm.sandbox.backend import Backend
@@ -28,6 +30,7 @@ class Sandbox:
         self.backend = backend
         self.settings = backend.settings
         self.secrets: list[Path] = []
+        self.hide(_open_stores())
         if key_file := os.environ.get("TESSERA_KEY_FILE"):
             self.hide([Path(key_file)])
 
@@ -64,3 +67,9 @@ class Sandbox:
             "Environment: only locale, toolchain and model variables are passed in.",
             *(f"Also {how}: {', '.join(names)}." for how, names in exceptions.items() if names),
         ]
+
+
+def _open_stores() -> list[Path]:
+    """Return the files of each SQLite store that this process has open, found by its write-ahead log."""
+    logs = (file.path for file in psutil.Process().open_files() if file.path.endswith("-wal"))
+    return [Path(log.removesuffix("-wal") + suffix) for log in logs for suffix in ("", "-wal", "-shm")]

@@ -5,13 +5,16 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
+from pathlib import Path
 from typing import Final
 
+from tessera.swarm import config
 from tessera.swarm.sandbox import toolchains
 from tessera.swarm.sandbox.backend import Backend
 from tessera.swarm.sandbox.policy import Mode, Policy
+from tessera.swarm.sandbox.short_paths import ShortPaths
 from tessera.swarm.workspace import strays
 from tessera.swarm.workspace.launcher import Command
 
@@ -30,6 +33,10 @@ class Wrapper(Backend):
     """
 
     name = "wrapper"
+
+    def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
+        super().__init__(settings, say)
+        self._short_paths = ShortPaths()
 
     @cached_property
     def _program(self) -> str | None:
@@ -54,7 +61,8 @@ class Wrapper(Backend):
         outer |= {name: env[name] for name in strays.marks(policy.directory) if name in env}
         unset = [word for name in outer if name != "PATH" for word in ("-u", name)]
         outer[SCRIPT] = " && ".join(_script(policy, env))
-        wrapper = [self._program, *_expand(self.settings.wrapper[1:], policy)]
+        grants = [*policy.grants(), (self._short_paths.holder(policy), Mode.READ)]
+        wrapper = [self._program, *_expand(self.settings.wrapper[1:], grants)]
         return Command([*_OUTSIDE, *wrapper, "/usr/bin/env", *unset, *_INSIDE, *argv], outer)
 
     def describe(self) -> list[str]:
@@ -63,6 +71,14 @@ class Wrapper(Backend):
         return [
             f"Tessera only filters the environment. Files, processes and the network are up to {program}."
         ]
+
+    def temporary_directory(self, policy: Policy) -> Path:
+        """Return a short path that leads to `policy.temporary`."""
+        return self._short_paths.temporary_directory(policy)
+
+    def release(self, directory: Path) -> None:
+        """Remove the short path of a worktree's temporary directory."""
+        self._short_paths.release(directory)
 
 
 def _script(policy: Policy, env: Mapping[str, str]) -> Iterator[str]:
@@ -75,13 +91,11 @@ def _script(policy: Policy, env: Mapping[str, str]) -> Iterator[str]:
             yield f"export {name}={shlex.quote(value)}"
 
 
-def _expand(arguments: Sequence[str], policy: Policy) -> Iterator[str]:
+def _expand(arguments: Sequence[str], grants: Sequence[tuple[Path, Mode]]) -> Iterator[str]:
     """Repeat each argument that has a placeholder for every path with that mode, except the system's."""
     system = tuple(os.path.join(path, "") for path in toolchains.SYSTEM)
     grants = [
-        (path, mode)
-        for path, mode in policy.grants()
-        if mode is Mode.WRITE or not f"{path}/".startswith(system)
+        (path, mode) for path, mode in grants if mode is Mode.WRITE or not f"{path}/".startswith(system)
     ]
     for argument in arguments:
         if modes := [mode for mode, placeholder in PLACEHOLDERS.items() if placeholder in argument]:
