@@ -6,8 +6,13 @@ import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from tessera.swarm.git.state_directory import remove_tree
+
+# Codex runs commands in a login shell. There /etc/profile resets PATH, and the user's profile is not read.
+PATH_COPY: Final = "SANDBOX_PATH"
+_PROFILES: Final = (".profile", ".zprofile")
 
 
 def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
@@ -26,6 +31,9 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
             link.parent.mkdir(parents=True, exist_ok=True)
             link.symlink_to(path)
             linked.add(path)
+    for name in _PROFILES:
+        if real / name not in linked:
+            (partial / name).write_text(f'export PATH="${{{PATH_COPY}:-$PATH}}"\n')
     with suppress(OSError):  # another thread was faster
         partial.rename(private)
     remove_tree(partial)

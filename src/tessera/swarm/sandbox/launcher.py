@@ -49,6 +49,7 @@ class SandboxLauncher(Launcher):
         allowed = self._policy(complete, self._needed_by(program, complete))
         backend = self.sandbox.backend
         complete = {"TMPDIR": str(backend.temporary_directory(allowed)), **complete}
+        complete[home.PATH_COPY] = complete.get("PATH", "")
         return backend.confine(allowed, [program, *arguments], complete)
 
     def create_home(self) -> Path:
