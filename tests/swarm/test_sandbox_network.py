@@ -7,6 +7,7 @@ import os
 import socket
 import socketserver
 import ssl
+import struct
 import subprocess
 import sys
 import threading
@@ -204,6 +205,22 @@ def test_tunnels_pass_early_data_and_half_close(stack, listen):
     assert read(connection) == b"HTTP/1.1 200 Connection established\r\n\r\n" + data
 
 
+def test_a_reset_or_the_proxys_end_closes_both_sides_of_a_tunnel(stack):
+    listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+    target = f"127.0.0.1:{listener.getsockname()[1]}"
+    with ExitStack() as running:
+        client = ProxyClient(running, [target])
+        client.stack = stack
+        pairs = [(client.send(f"CONNECT {target}"), stack.enter_context(listener.accept()[0])) for _ in "ab"]
+        for near, _ in pairs:
+            read(near, b"\r\n\r\n")
+        near, far = pairs[0]
+        near.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        near.close()
+        assert read(far) == b""
+    assert list(map(read, pairs[1])) == [b"", b""]
+
+
 def test_plain_requests_stream_and_reach_only_the_checked_host(stack, listen):
     web = listen(Web)
     host = f"web.test:{web.port}"
@@ -346,7 +363,9 @@ def test_a_worktree_has_its_own_network(project, listen, stack, monkeypatch):
     assert f"cannot forward 127.0.0.1:{unlisted.port} into the sandbox" in clash.output
 
     workspaces.release(first)
-    workspaces.release(second)
+    Workspaces(Repository(project.path), config.Workspace(), print).remove(second, "By another worker")
+    assert fetch(first) == ["hello", "-", "-", "hello", "-"]
+    workspaces.release(first)
     until(lambda: held() == before)
 
 

@@ -89,6 +89,8 @@ class Networks:
             raise OSError(str(error)) from None
         with self._lock:
             if directory not in self._networks:
+                for removed in [path for path in self._networks if not path.exists()]:
+                    self._networks.pop(removed).close()  # another worker finished that worktree's task
                 proxy = Proxy(self._report, dict(os.environ), self._resolver)
                 self._networks[directory] = _Network(proxy, Namespace(self._bwrap, self._nsenter))
             return self._networks[directory].route(allowed)

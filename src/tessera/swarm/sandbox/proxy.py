@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import hmac
 import re
-import secrets
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, suppress
 from http import HTTPStatus
@@ -17,6 +16,7 @@ from typing import Final
 
 import h11
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm.sandbox import hosts, outbound
 from tessera.swarm.sandbox.hosts import AllowList, Endpoint
 from tessera.swarm.sandbox.outbound import Blocked, Resolver, Streams, Upstream
@@ -82,7 +82,7 @@ class Proxy:
     def grant(self, allowed: AllowList) -> str:
         """Return the password with which `USER` can reach the destinations on a list."""
         if allowed not in self._passwords:  # replace the dictionary, because another thread iterates over it
-            self._passwords = {**self._passwords, allowed: secrets.token_hex(16)}
+            self._passwords = {**self._passwords, allowed: real_runtime().token()}
         return self._passwords[allowed]
 
     async def handle(self, streams: Streams) -> None:

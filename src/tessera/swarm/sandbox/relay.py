@@ -88,7 +88,7 @@ async def splice(first: Streams, second: Streams) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(_copy(first[0], second[1]))
             group.create_task(_copy(second[0], first[1]))
-    except* OSError as errors:
+    except ExceptionGroup as errors:  # `except*` would wrap the error again before Python 3.11.4
         raise errors.exceptions[0] from None
 
 
@@ -103,7 +103,8 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
     while data := await reader.read(CHUNK_BYTES):
         await send(writer, data)
     if writer.can_write_eof():
-        writer.write_eof()
+        with suppress(OSError):  # the peer has gone, but what it sent must still be delivered
+            writer.write_eof()
     else:  # TLS has no half-close here
         writer.close()
 
