@@ -167,6 +167,7 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
                     step.status,
                     "application/json",
                     json.dumps({"type": "error", "error": step.error}).encode(),
+                    *step.headers,
                 )
             elif payload.get("stream"):
                 self._send(200, "text/event-stream", b"".join(_events(api.events(payload, call_id, step))))
@@ -183,12 +184,14 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
         def _json(self, document: dict[str, Any]) -> None:
             self._send(200, "application/json", json.dumps(document).encode())
 
-        def _send(self, status: int, kind: str, body: bytes) -> None:
+        def _send(self, status: int, kind: str, body: bytes, *headers: tuple[str, str]) -> None:
             try:
                 self.send_response(status)
                 self.send_header("content-type", kind)
                 self.send_header("content-length", str(len(body)))
                 self.send_header("x-should-retry", "false")
+                for header in headers:
+                    self.send_header(*header)
                 self.end_headers()
                 self.wfile.write(body)
             except OSError:  # the client has exited or was interrupted

@@ -34,6 +34,7 @@ class Refuse:
 
     status: int
     error: Mapping[str, Any]
+    headers: tuple[tuple[str, str], ...] = ()
 
 
 Step = Call | Say | Refuse

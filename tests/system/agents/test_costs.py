@@ -2,34 +2,41 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 
 import pytest
 
 import tessera
+from tessera.core.timestamps import rfc3339
 from tessera.swarm.git.checkout import Checkout
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
-from tests.system.agents.scripts import Call, Say, Steps
+from tests.system.agents.scripts import Call, Refuse, Say, Steps
 from tests.system.agents.terminals import Terminal
 
 REQUEST_USD = 0.00014  # Claude Code's cost estimate for the scripted model's 15 tokens
+STEPS = {
+    "claude": Call("Bash", {"command": "true"}),
+    "codex": Call("exec_command", {"cmd": "sleep 0.1"}),
+    "opencode": Call("bash", {"command": "sleep 0.1"}),
+}
 
 
 @pytest.mark.parametrize(
-    ("program", "step", "bound", "shown"),
+    ("program", "bound", "shown"),
     [
-        ("claude", Call("Bash", {"command": "true"}), "--task-usd=0.0008", "0.0008 USD"),
-        ("codex", Call("exec_command", {"cmd": "sleep 0.1"}), "--task-tokens=100", "100 tokens"),
+        ("claude", "--task-usd=0.0008", "0.0008 USD"),
+        ("codex", "--task-tokens=100", "100 tokens"),
+        ("opencode", "--task-tokens=100", "100 tokens"),
     ],
-    ids=["claude", "codex"],
+    ids=["claude", "codex", "opencode"],
 )
 def test_an_endless_turn_stops_at_the_budget(
     home: Home,
     model: Model,
     terminal: Callable[..., Terminal],
     program: str,
-    step: Call,
     bound: str,
     shown: str,
 ) -> None:
@@ -37,10 +44,10 @@ def test_an_endless_turn_stops_at_the_budget(
 
     def endless() -> Steps:
         while True:
-            yield step
+            yield STEPS[program]
 
     def short() -> Steps:
-        yield step
+        yield STEPS[program]
         yield Say("Finished.")
 
     Checkout(home.project, create_first_commit=True)
@@ -76,10 +83,45 @@ def test_an_endless_turn_stops_at_the_budget(
             # title requests may arrive late
             assert requests - 2 <= round(costs.total_usd / REQUEST_USD) <= requests
         else:
+            requests -= sum(not request.tools for request in model.requests[before:])  # titles
             assert costs.tokens == pytest.approx(requests * 15, abs=30)  # a request may have been interrupted
-            assert [item.name for item in costs.models] == ["scripted"]
+            assert [item.name for item in costs.models] == [
+                "scripted/scripted" if program == "opencode" else "scripted"
+            ]
 
+    home.trust_private_clone()
     screen = terminal()
     screen.enter(f"tessera open {program}")
     screen.until("Finished")
     assert any("/worktrees/opened." in item.cwd() for item in screen.started()[:3])
+
+
+@pytest.mark.parametrize("program", ["claude", "codex", "opencode"])
+def test_a_usage_limit_pauses_the_account_until_it_resets(home: Home, model: Model, program: str) -> None:
+    """Each program signals the limit in its own way, and the provider's message does not describe it."""
+    seconds = 3 * 86_400
+    reset = (int(time.time()) + seconds) // 60 * 60
+    headers = {
+        "anthropic-ratelimit-unified-status": "rejected",
+        "anthropic-ratelimit-unified-reset": str(reset),
+        "anthropic-ratelimit-unified-representative-claim": "seven_day",
+        "retry-after": time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime(reset)),
+    }
+    error = {"type": "usage_limit_reached", "message": "Not now.", "resets_at": reset}
+
+    def limited() -> Steps:
+        yield STEPS[program]
+        yield Refuse(429, error, tuple(headers.items()))
+
+    model.script = limited
+    Checkout(home.project, create_first_commit=True)
+    queue = f"limited-{program}"
+    # Only a subscription has usage limits.
+    login = {"ANTHROPIC_API_KEY": "", "CLAUDE_CODE_OAUTH_TOKEN": "scripted"}
+    with tessera.open(str(home.project / "tessera.db")) as store:
+        store.define_queue(queue)
+        store.enqueue(queue=queue, kind="code", brief={"do": "Reach the limit"}, task_id=queue)
+        work = f"tessera work {queue} --worker w --agent {program} --allow execute --account {queue} --once"
+        printed = home.run("sh", "-c", f"{work} 2>&1", **login)
+        assert f"It takes no tasks until {rfc3339(reset * 1_000_000)[:16]} UTC" in printed, printed
+        assert store.results(queue) == []

@@ -27,6 +27,7 @@ from tessera.swarm.runners.handler import (
     Settings,
     TaskHandler,
 )
+from tessera.swarm.runners.opencode_usage import with_usage_plugin
 from tessera.swarm.runners.permissions import ALLOW, Request, Rules
 from tessera.swarm.runners.programs import Program, program_for
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used, used_by
@@ -85,6 +86,9 @@ class AcpHandler(TaskHandler):
         approvals: Approvals,
     ) -> str | Request | None:
         agent, job, turn = self._agent(saved), ModelJob(context), None
+        usage = TurnUsage(
+            agent.program, lambda run: agent.budget.question(approvals.spending, used.plus(run))
+        )
         try:
             with (
                 TemporaryDirectory(SCRATCH_PREFIX) as scratch,
@@ -94,14 +98,10 @@ class AcpHandler(TaskHandler):
                 launcher = self._workspaces.launcher(worktree)
                 env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
                 env |= lease_environment(context.lease)
-                usage = TurnUsage(
-                    agent.program, lambda run: agent.budget.question(approvals.spending, used.plus(run))
-                )
+                program = with_usage_plugin(agent.program, scratch)
                 conversation = Conversation(
                     agent.program,
-                    AcpProcess(
-                        agent.program, self._workspaces, worktree, env, scratch / "stderr", tools.access
-                    ),
+                    AcpProcess(program, self._workspaces, worktree, env, scratch / "stderr", tools.access),
                     partial(_decide, agent.rules, approvals, saved),
                     lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
                     usage,
@@ -122,12 +122,14 @@ class AcpHandler(TaskHandler):
         except CannotStart as error:  # a set-up problem, not the task's fault
             raise Unfit(str(error)) from InvalidRequest(str(error))
         except TurnFailed as error:
-            raise ProgramError(str(error)) from error
+            raise ProgramError(str(error), usage.limit_behind(error.__cause__)) from error
         if turn is None and is_resumed and not (context.stopping or conversation.has_worked):
             raise Failed("the agent seems stuck: it has done nothing for the length of a whole lease")
         if turn is None:
             return None
         if turn.unanswered is None and turn.stop_reason != "end_turn":
+            if usage.limit is not None:
+                raise ProgramError(usage.limit.message, usage.limit)
             raise Failed(f"the agent stopped ({turn.stop_reason}): {turn.answer}")
         return turn.unanswered or turn.answer
 

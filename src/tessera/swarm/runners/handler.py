@@ -27,7 +27,7 @@ from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.fallback import Chooser
 from tessera.swarm.runners.permissions import ANSWER_SCHEMA, REFUSE, Request
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
-from tessera.swarm.runners.usage_limits import is_limit, limited_until
+from tessera.swarm.runners.usage_limits import LimitSignal, is_limit, paused_until
 from tessera.swarm.runners.work import title_of
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -39,6 +39,10 @@ PROGRESS_CHARS_MAX: Final = 200
 
 class ProgramError(Exception):
     """The agent program failed. The message is the program's own, and may describe a usage limit."""
+
+    def __init__(self, message: str, limit: LimitSignal | None = None) -> None:
+        super().__init__(message)
+        self.limit = limit
 
 
 @dataclass(frozen=True)
@@ -176,7 +180,7 @@ class TaskHandler(ABC):
         try:
             reply = over_budget or await self._work(context, saved, worktree, prompt, used, approvals)
         except ProgramError as error:
-            return await asyncio.to_thread(self._pause_or_fail, context, saved, str(error))
+            return await asyncio.to_thread(self._pause_or_fail, context, saved, str(error), error.limit)
         if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
             return Release()  # the worker is stopping, or the agent has parked or split the task
         if isinstance(reply, Request):
@@ -199,11 +203,12 @@ class TaskHandler(ABC):
         self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
         return Park(request.question, input_schema=ANSWER_SCHEMA)
 
-    def _pause_or_fail(self, context: Context, saved: Checkpoint, error: str) -> Release:
+    def _pause_or_fail(
+        self, context: Context, saved: Checkpoint, error: str, limit: LimitSignal | None = None
+    ) -> Release:
         """Pause the account and release the task if `error` describes a usage limit, or raise `Failed`."""
         now_us = self._settings.runtime.now_us()
-        limits = (limited_until(part, now_us) for part in (error, *error.splitlines()))
-        until_us = next(filter(None, limits), None)
+        until_us = paused_until(error, limit, now_us)
         if until_us is None:
             raise Failed(error)
         assert saved.account is not None

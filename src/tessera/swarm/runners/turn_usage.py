@@ -1,14 +1,52 @@
-"""Count the tokens and the cost of one turn of an agent program, and check them against the task's budget."""
+"""Count the tokens and the cost of an agent program's turn, and notice when it reaches a limit.
+
+What a program reports is not trusted to be well-formed. Reports that are not are ignored.
+"""
 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
-from typing import Any
+from contextlib import suppress
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
 
 from tessera.swarm.runners.permissions import Request
 from tessera.swarm.runners.programs import Program
+from tessera.swarm.runners.usage_limits import MESSAGE_CHARS_MAX, LimitSignal
 from tessera.worker.agent_runs import AgentRun
+
+# The fields of an error's data in which the adapters classify it, and the values that mean a limit.
+_LIMIT_ERRORS: Final = {
+    "codexErrorInfo": ("usageLimitExceeded", "rateLimitExceeded"),
+    "errorKind": ("rate_limit", "billing_error"),
+}
+_Amount = Annotated[float, Meta(ge=0, le=1e12)]
+
+
+class _ModelRequest(Struct):
+    """The usage of one model request, from opencode_usage.js."""
+
+    usd: _Amount
+    tokens: Annotated[dict[Annotated[str, Meta(max_length=40)], _Amount], Meta(max_length=10)]
+
+
+class _OpencodeLimit(Struct, rename="camel"):
+    """The limit at which opencode_usage.js has stopped the turn."""
+
+    message: str
+    resets_at: _Amount
+
+
+class _ClaudeLimit(Struct, rename="camel"):
+    """The state of a Claude subscription's usage limit."""
+
+    status: str
+    resets_at: _Amount | None = None
+    is_using_overage: bool = False  # paid usage continues beyond the limit
 
 
 class TurnUsage:
@@ -17,6 +55,7 @@ class TurnUsage:
     Attributes:
         run: The model, and the usage of the turn so far.
         updated: Set whenever `run` may have changed.
+        limit: The usage limit that the program has reported reaching, if any.
     """
 
     def __init__(self, program: Program, over_budget: Callable[[AgentRun], Request | None]) -> None:
@@ -24,8 +63,10 @@ class TurnUsage:
         self._over_budget = over_budget
         self._session_usd = 0.0  # the session's total cost, as last reported
         self._step_tokens = 0  # of the latest model request, until they are counted
+        self._reports_requests = False  # exact figures arrive for each request, so others are ignored
         self.run = AgentRun("", program.model or program.name)
         self.updated = asyncio.Event()
+        self.limit: LimitSignal | None = None
 
     async def begin(self, session_id: str, session_usd: float) -> None:
         """Start counting in a session that has cost `session_usd` so far."""
@@ -33,32 +74,66 @@ class TurnUsage:
 
     async def observe(self, update: Any) -> Request | None:
         """Count a session update. Return the request that a person must approve if the budget is spent."""
-        match update.session_update:
-            case "tool_call" if self._step_tokens:
-                self._count_step()
-            case "usage_update":
-                self._step_tokens = update.used
-                self.run.model = (update.field_meta or {}).get("_claude/model") or self.run.model
-                if update.cost is None or update.cost.currency != "USD":
-                    return None
-                self._count_cost(update.cost.amount)
-            case _:
-                return None
+        before = self.run.usage, self.run.cost_usd
+        if update.session_update == "usage_update":
+            self._read_update(update)
+        elif update.session_update == "tool_call" and self._step_tokens:
+            self._count_step()
+        if (self.run.usage, self.run.cost_usd) == before:
+            return None
         self.updated.set()
         return self._over_budget(self.run)
 
     async def end(self, usage: Any) -> None:
-        """Count the usage in the response to a prompt, which may be None."""
+        """Count the usage in the response to a prompt, which may be None. It must cover only this turn."""
         if usage is not None and usage.total_tokens >= self.run.usage.get("total_tokens", 0):
             self.run.usage = usage.model_dump(exclude_none=True, exclude={"field_meta"})
+
+    def limit_behind(self, error: BaseException | None) -> LimitSignal | None:
+        """Return the usage limit that ended the turn with `error`, if the program has signalled one."""
+        data = getattr(error, "data", None)
+        if isinstance(data, dict) and any(data.get(name) in kinds for name, kinds in _LIMIT_ERRORS.items()):
+            return self.limit or LimitSignal()
+        return self.limit
+
+    def _read_update(self, update: Any) -> None:
+        meta = update.field_meta or {}
+        self.run.model = _parse(meta.get("_claude/model"), str) or self.run.model
+        if request := _parse(meta.get("_tessera/request"), _ModelRequest):
+            self._count_request(request)
+        elif stop := _parse(meta.get("_tessera/limit"), _OpencodeLimit):
+            self.limit = LimitSignal(stop.resets_at, stop.message[:MESSAGE_CHARS_MAX])
+        elif state := _parse(meta.get("_claude/rateLimit"), _ClaudeLimit):
+            is_reached = state.status == "rejected" and not state.is_using_overage
+            self.limit = LimitSignal(state.resets_at) if is_reached else None
+        elif not self._reports_requests:
+            self._step_tokens = update.used
+            if update.cost is not None and update.cost.currency == "USD":
+                self._count_cost(_parse(update.cost.amount, _Amount))
+
+    def _count_request(self, request: _ModelRequest) -> None:
+        self._reports_requests = True
+        tokens = Counter({name: round(count) for name, count in request.tokens.items()})
+        tokens["total_tokens"] = tokens.total()
+        self.run.usage = dict(Counter(self.run.usage) + tokens)
+        if request.usd:  # 0 means that opencode does not know the model's price
+            self.run.cost_usd = (self.run.cost_usd or 0) + request.usd
 
     def _count_step(self) -> None:
         """Estimate a request's tokens from its context size. Exact usage arrives only when the turn ends."""
         self.run.usage = {"total_tokens": self.run.usage.get("total_tokens", 0) + self._step_tokens}
         self._step_tokens = 0
 
-    def _count_cost(self, session_usd: float) -> None:
+    def _count_cost(self, session_usd: float | None) -> None:
         """Add the growth of the session's total cost. A program that has lost the total restarts from 0."""
-        more = round(session_usd - self._session_usd, 9)
-        self.run.cost_usd = (self.run.cost_usd or 0) + (more if more >= 0 else session_usd)
-        self._session_usd = session_usd
+        if session_usd is not None:
+            more = round(session_usd - self._session_usd, 9)
+            self.run.cost_usd = (self.run.cost_usd or 0) + (more if more >= 0 else session_usd)
+            self._session_usd = session_usd
+
+
+def _parse(value: object, kind: Any) -> Any:
+    """Return `value` as the type `kind`, or None if it is not of that type."""
+    with suppress(msgspec.ValidationError):
+        return msgspec.convert(value, kind)
+    return None

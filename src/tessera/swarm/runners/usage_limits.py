@@ -4,20 +4,30 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime, timedelta, tzinfo
-from typing import Final
+from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
+
+from tessera.core.limits import SECOND_US
 
 UNKNOWN_SECONDS: Final = 600.0  # the pause if the message has no reset time
 LONGEST: Final = timedelta(days=8)  # a weekly limit, and a day for time zones
 MESSAGE_CHARS_MAX: Final = 600  # a longer text is the agent discussing limits, not an error
+# How the limit errors of Claude Code and Codex begin.
+_BEGINNINGS: Final = (
+    r"you(['\u2019]ve| have) (hit|reached) your .{0,40}(limit|budget|cap)|you hit your spend cap"
+    r"|(you['\u2019]re|your (org|workspace) is) out of (extra usage|usage|credits)"
+    r"|your seat type doesn['\u2019]t include (extra )?usage|your usage allocation has been disabled"
+    r"|your group['\u2019]s usage limit is set to|\w{1,20} [\d.]{1,5} requires usage credits"
+    r"|quota exceeded\. check your plan"
+)
 _LIMITED: Final = re.compile(
-    r"(you(['\u2019]ve| have) (hit|reached) your .{0,40}limit|usage limit (reached|exceeded)"
+    rf"({_BEGINNINGS}|usage limit (reached|exceeded)|exceeded your current quota"
     r"|rate.?limit(_error|ed| reached| exceeded)|too many requests|out of (extra usage|credits)"
     r"|(error|status|code|http)\W{1,4}429\b)",
     re.IGNORECASE,
 )
 _PROGRAM_ERROR: Final = re.compile(
-    r"(you(['\u2019]ve| have) (hit|reached) your .{0,40}limit|(claude )?(ai )?usage limit reached"
+    rf"({_BEGINNINGS}|(claude )?(ai )?usage limit reached"
     r"|api error: .{0,20}(429|rate.?limit)|exceeded retry limit, last status: 429)",
     re.IGNORECASE,
 )
@@ -37,6 +47,13 @@ _UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 
 
+class LimitSignal(NamedTuple):
+    """A program's structured report that it has reached a limit. It takes precedence over any text."""
+
+    resets_at: float | None = None  # in seconds since the Unix epoch
+    message: str = "usage limit reached"  # for a turn that has ended without an error message
+
+
 def is_limit(answer: str) -> bool:
     """Return True if a final message is the program's limit error rather than the agent's own text."""
     return len(answer) <= MESSAGE_CHARS_MAX and _PROGRAM_ERROR.match(answer) is not None
@@ -45,6 +62,14 @@ def is_limit(answer: str) -> bool:
 def quotes_limit(output: str) -> bool:
     """Return True if a command's output contains an agent program's limit error."""
     return _PROGRAM_ERROR.search(output) is not None
+
+
+def paused_until(error: str, signal: LimitSignal | None, now_us: int) -> int | None:
+    """Return when to use an account again after an error of any length, or None if it is not a limit."""
+    if signal and signal.resets_at and 0 < signal.resets_at - now_us / SECOND_US <= LONGEST.total_seconds():
+        return round(signal.resets_at * SECOND_US)
+    limits = (limited_until(part, now_us) for part in (error, *error.splitlines()))
+    return next(filter(None, limits), now_us + round(UNKNOWN_SECONDS * SECOND_US) if signal else None)
 
 
 def limited_until(message: str, now_us: int, local_zone: tzinfo | None = None) -> int | None:

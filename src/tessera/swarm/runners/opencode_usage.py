@@ -1,0 +1,35 @@
+"""Make opencode report the usage of every model request while a turn runs.
+
+Over the Agent Client Protocol (ACP), opencode reports only a turn's last request, and only when the turn has
+ended. It also waits silently for as long as a usage limit lasts. A plugin sends the missing information over
+the same connection, so this works in any sandbox, and the worker reads none of opencode's files.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.agent_programs.opencode import OPENCODE
+from tessera.swarm.runners.programs import Program
+
+_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"
+_PLUGIN: Final = Path(__file__).with_suffix(".js")
+# Before it loads any plugin, opencode tries to install an npm package that this one does not need. Without a
+# network, the retries take minutes.
+_NO_RETRIES: Final = {"npm_config_fetch_retries": "0"}
+
+
+def with_usage_plugin(program: Program, scratch: Path) -> Program:
+    """Return opencode with the plugin, which is copied to `scratch`. Return other programs unchanged."""
+    if program.name != OPENCODE.name:
+        return program
+    settings = json.loads(program.env.get(_SETTINGS) or os.environ.get(_SETTINGS) or "{}")
+    plugin = Path(shutil.copy(_PLUGIN, scratch))
+    settings["plugin"] = [*settings.get("plugin", ()), plugin.as_uri()]
+    return replace(program, env={**program.env, **_NO_RETRIES, _SETTINGS: json.dumps(settings)})

@@ -1,0 +1,61 @@
+"""The usage and the usage limits that agent programs report during a turn."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from acp import RequestError
+from acp.schema import UsageUpdate
+
+from tessera.swarm.runners.programs import Program
+from tessera.swarm.runners.task_costs import TaskBudget, Used
+from tessera.swarm.runners.turn_usage import TurnUsage
+from tessera.swarm.runners.usage_limits import paused_until
+
+NOW = 1_800_000_000
+REJECTED = {"status": "rejected", "resetsAt": NOW + 7_200}
+
+
+def new_usage() -> TurnUsage:
+    return TurnUsage(Program("agent", ()), lambda run: TaskBudget(tokens=40).question({}, Used().plus(run)))
+
+
+def report(usage: TurnUsage, meta: dict[str, Any], **fields: Any) -> bool:
+    """Send a usage update, and return True if it stops the turn."""
+    update = {"sessionUpdate": "usage_update", "used": 0, "size": 0, "_meta": meta, **fields}
+    return asyncio.run(usage.observe(UsageUpdate.model_validate(update))) is not None
+
+
+def test_model_requests_add_up_and_malformed_reports_are_ignored() -> None:
+    """opencode's own report after the turn repeats the cost, so it is not added."""
+    usage = new_usage()
+    request = {"usd": 0.25, "tokens": {"input_tokens": 10, "cached_read_tokens": 5}}
+    malformed = [{"usd": -1, "tokens": {}}, {"usd": 0, "tokens": {"input_tokens": -99}}, "text"]
+    stops = [report(usage, {"_tessera/request": item}) for item in (request, *malformed, request, request)]
+    assert stops == [False] * 5 + [True]
+    report(usage, {}, cost={"amount": 0.75, "currency": "USD"})
+    assert usage.run.usage == {"input_tokens": 30, "cached_read_tokens": 15, "total_tokens": 45}
+    assert usage.run.cost_usd == 0.75
+
+
+@pytest.mark.parametrize(
+    ("meta", "data", "seconds"),
+    [
+        ({}, {"codexErrorInfo": "usageLimitExceeded"}, 600),
+        ({}, {"codexErrorInfo": {"httpConnectionFailed": {}}}, None),
+        ({}, {"errorKind": "rate_limit"}, 600),
+        ({"_claude/rateLimit": REJECTED}, None, 7_200),
+        ({"_claude/rateLimit": REJECTED | {"resetsAt": NOW * 2}}, None, 600),
+        ({"_claude/rateLimit": REJECTED | {"isUsingOverage": True}}, None, None),
+        ({"_claude/rateLimit": REJECTED | {"status": "allowed_warning"}}, None, None),
+        ({"_tessera/limit": {"message": "Not now.", "resetsAt": NOW + 90}}, None, 90),
+    ],
+)
+def test_structured_signals_pause_the_account(meta: dict[str, Any], data: Any, seconds: int | None) -> None:
+    """The error's text does not have to describe a limit."""
+    usage = new_usage()
+    report(usage, meta)
+    signal = usage.limit_behind(RequestError.internal_error(data))
+    assert paused_until("Not now.", signal, NOW * 10**6) == (seconds and (NOW + seconds) * 10**6)
