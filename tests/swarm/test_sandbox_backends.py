@@ -15,8 +15,10 @@ from tessera.swarm.sandbox import policy, toolchains
 from tessera.swarm.sandbox.landlock_entry import kernel
 from tessera.swarm.sandbox.policy import Mode, Policy
 from tessera.swarm.sandbox.sandbox import Sandbox
+from tessera.swarm.workspace import strays
 from tests.support.waiting import until
 from tests.swarm.sandbox_scenario import is_unlocked
+from tests.swarm.shell_swarm import long_only
 
 ENV = {"PATH": os.defpath}
 # Holds a lock on the file `lock` until the end of its input, in a new session and without variables.
@@ -88,6 +90,18 @@ def test_a_daemon_outlives_its_command_but_not_its_worker(tmp_path, pipe, name):
         process._watchdog._process.stdin.close()  # as the kernel does when the worker is killed
 
         until(lambda: is_unlocked(tmp_path / "lock"))
+
+
+@long_only
+def test_landlock_ends_a_hidden_daemon_when_another_process_cleans_up(tmp_path, pipe):
+    env = {**ENV, **strays.marks(tmp_path)}
+    command = backend(backend="landlock").confine(policy_for(tmp_path), ["sh", "-c", DAEMON], env)
+    with ChildProcess(command.argv, env=command.env, cwd=tmp_path, stdin=pipe) as process:
+        assert process.exit_code() == 0
+
+        strays.end_of_worktree(tmp_path)
+
+        assert is_unlocked(tmp_path / "lock")
 
 
 def test_landlock_passes_on_signals_and_exit_codes(tmp_path):

@@ -4,8 +4,13 @@ This file runs as a script at every start, so it imports as little as possible.
 """
 
 import os
-import signal
 import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import signal
+else:
+    import _signal as signal  # the same functions without enums, whose import would double the start-up time
 
 DEFERRED = "TESSERA_DEFERRED_"  # see `backend.deferred`
 SCOPE_SOCKETS = "--scope-abstract-sockets"  # an option before the command

@@ -67,14 +67,18 @@ class Policy:
 
         A directory with a more restricted path in it is replaced by its current entries, without links.
         """
+        inside: dict[Path, set[Mode]] = {}  # the modes of the rules below each directory
+        for path, mode in self.paths.items():
+            for parent in path.parents:
+                inside.setdefault(parent, set()).add(mode)
         for path, mode in self.paths.items():
             if mode is not Mode.HIDDEN:
-                yield from self._grants(path, mode)
+                yield from self._grants(path, mode, inside)
 
-    def _grants(self, path: Path, mode: Mode) -> Iterator[tuple[Path, Mode]]:
-        below = {
-            given for other, given in self.paths.items() if str(other).startswith(os.path.join(path, ""))
-        }
+    def _grants(
+        self, path: Path, mode: Mode, inside: Mapping[Path, set[Mode]]
+    ) -> Iterator[tuple[Path, Mode]]:
+        below = inside.get(path, set())
         if below <= {mode, Mode.WRITE}:
             yield path, mode
             return
@@ -83,7 +87,7 @@ class Policy:
         with suppress(OSError):
             for entry in sorted(path.iterdir()):
                 if entry not in self.paths and not entry.is_symlink():
-                    yield from self._grants(entry, mode)
+                    yield from self._grants(entry, mode, inside)
 
 
 def resolve(rules: Iterable[tuple[Path, Mode]]) -> tuple[dict[Path, Mode], dict[Path, str]]:

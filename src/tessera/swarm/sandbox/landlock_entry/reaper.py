@@ -12,13 +12,17 @@ process namespace that would end the rest, so three processes are involved:
 
 import os
 import select
-import signal
-import time
 
 from . import kernel, terminals
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import signal
+else:
+    import _signal as signal  # the same functions without enums, whose import would double the start-up time
+
 FAILED = 125  # the exit code if the sandbox itself fails
-_GRACE_SECONDS = 2.0  # after SIGTERM; shorter than the time after which Tessera would kill the reaper
+_GRACE_SECONDS = 2  # after SIGTERM; shorter than the time after which Tessera would kill the reaper
 _FOR_COMMAND = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}  # sent to the whole group
 
 
@@ -67,22 +71,19 @@ def _supervise(command: int, lifeline: int, report: int, listener: int | None) -
     signals, wakeup = os.pipe2(os.O_NONBLOCK)
     os.closerange(0, 3)
     signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
-    for number in (signal.SIGCHLD, signal.SIGTERM):
+    for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGALRM):
         signal.signal(number, lambda *_: None)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD, signal.SIGTERM])
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD, signal.SIGTERM, signal.SIGALRM])
     sources = [lifeline, signals] if listener is None else [lifeline, signals, listener]
-    deadline = None
     while _reap(command, report):
-        timeout = None if deadline is None else deadline - time.monotonic()
-        if timeout is not None and timeout <= 0:
+        ready = select.select(sources, [], [])[0]
+        received = os.read(signals, 4096) if signals in ready else b""
+        if lifeline in ready or signal.SIGALRM in received:
             return
-        for source in select.select(sources, [], [], timeout)[0]:
-            if source == lifeline:
-                return
-            if source == listener:
-                terminals.serve(source)
-            elif signal.SIGTERM in os.read(signals, 4096) and deadline is None:
-                deadline = time.monotonic() + _GRACE_SECONDS
+        if signal.SIGTERM in received:
+            signal.alarm(_GRACE_SECONDS)
+        if listener is not None and listener in ready:
+            terminals.serve(listener)
 
 
 def _reap(command: int, report: int) -> bool:
