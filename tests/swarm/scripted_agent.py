@@ -51,12 +51,9 @@ def spend(session: str, usd: float) -> None:
 
 def may_run(session: str, command: str) -> str:
     """Request permission to run a command, and return `yes`, `no` or `cancelled`."""
-    call = {
-        "toolCallId": f"c{next(_ids)}",
-        "kind": "execute",
-        "title": command,
-        "rawInput": {"command": command},
-    }
+    call: dict[str, Any] = {"toolCallId": f"c{next(_ids)}", "kind": "execute"}
+    if command:
+        call |= {"title": command, "rawInput": {"command": command}}
     request_id = f"p{next(_ids)}"
     params = {"sessionId": session, "toolCall": call, "options": OPTIONS}
     send(id=request_id, method="session/request_permission", params=params)
@@ -102,10 +99,12 @@ def turn(session: str, prompt: str, model: str) -> str:
                 Path(rest).touch()
         elif word == "fix":  # `fix STEP` performs the step only once the merge queue has sent the task back
             steps[:0] = [rest] if "could not be merged" in prompt else []
-        elif word == "run":
+        elif word in ("run", "insist", "unnamed"):  # `insist` ends the turn if it is refused
             answer = may_run(session, rest)
             if answer == "cancelled":
                 save(file, [f"{word} {rest}", *steps])
+                return "cancelled"
+            if (word, answer) == ("insist", "no"):
                 return "cancelled"
             if answer == "yes":
                 subprocess.run(rest, shell=True, check=True)
@@ -152,7 +151,8 @@ def main() -> None:
         method, params, number = message.get("method"), message.get("params", {}), message.get("id")
         if method == "initialize":
             capabilities = {"loadSession": True, "sessionCapabilities": {"resume": {}}}
-            send(id=number, result={"protocolVersion": 1, "agentCapabilities": capabilities})
+            version = int(os.environ.get("SCRIPTED_PROTOCOL", "1"))
+            send(id=number, result={"protocolVersion": version, "agentCapabilities": capabilities})
         elif method == "session/new":
             session = f"s{time.time_ns()}"
             send(id=number, result={"sessionId": session, **config_options(model)})

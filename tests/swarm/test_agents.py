@@ -17,7 +17,7 @@ from tests.swarm.in_process import draining, invoke
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 
-WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05")
+WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05", "--answer-wait", "0")
 
 
 def next_question(project: Project, containing: str = "") -> Question:
@@ -36,7 +36,7 @@ def test_tasks_become_branches(project: Project) -> None:
     """Tasks succeed immediately, after a crash, after an approval and after a usage limit."""
     project.task("plain", "say Looking.", "write a.txt one", "say Wrote a.txt.")
     project.task("crashes", "write b.txt one", "crash 1", "say Fixed.")
-    project.task("asks", "write c.txt one", "run echo two > d.txt", "say Ran it.")
+    project.task("asks", "write c.txt one", "run cp c.txt d.txt", "say Ran it.")
     project.task(
         "limited",
         "write e.txt one",
@@ -46,12 +46,12 @@ def test_tasks_become_branches(project: Project) -> None:
     project.task("answers", "say Forty-two: 429 Too Many Requests is not a limit here.")
     with project.start(*WORK, "--drain") as worker:
         question = next_question(project)
-        assert question.question == "May the agent run this? echo two > d.txt"
+        assert question.question == "May the agent run this? cp c.txt d.txt"
         until(lambda: len(project.outputs("crashes")) == 2, "the other tasks to continue")
         project.store.answer(question.question_id, "allow")
         stderr = worker.communicate(timeout=120)[1]
     assert worker.returncode == 0, stderr
-    assert f"{NEEDS_ANSWER}: Do asks: May the agent run this? echo two > d.txt" in stderr
+    assert f"{NEEDS_ANSWER}: Do asks: May the agent run this? cp c.txt d.txt" in stderr
 
     (done,) = project.outputs("plain")
     assert (done["answer"], done["branch"], done["files"]) == ("Wrote a.txt.", "tessera/plain/1", ["a.txt"])
@@ -295,11 +295,11 @@ def test_repeated_failures_stop_the_worker(project: Project, monkeypatch: pytest
 
 def test_a_conversation_stays_with_its_program(project: Project) -> None:
     """Another program's worker resumes it with the original program, rules and budget."""
-    project.task("asks", "run echo one > a.txt", "run echo two > b.txt", "cost 3", "say Ran them.")
+    project.task("asks", "run cp README a.txt", "run cp README b.txt", "cost 3", "say Ran them.")
     invoke(project, *WORK, "--once")
-    original = json.dumps({"program": AGENT, "task_usd": 2})
+    original = json.dumps({"program": AGENT, "task_usd": 2, "answer_wait_seconds": 0})
     other = ("work", "fixes", "--worker", "other", "--agent", "false", "--allow", "all", "--resume", original)
-    for asked in ("echo two", "more than 2.00 USD"):
+    for asked in ("README b.txt", "more than 2.00 USD"):
         project.store.resume("asks", "allow")
         assert asked in invoke(project, *other, "--once")
     assert project.worktrees() == ["asks+1"]

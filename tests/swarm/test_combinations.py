@@ -33,7 +33,7 @@ def work(project: Project, command: str | None = None, setup: str | None = None)
     ready = [task.task_id for task in store.find_tasks(queue=QUEUE, state="ready").tasks]
     if delayed := [task_id for task_id in ready if store.task(task_id).not_before]:
         store.edit_tasks(delayed, delay_seconds=0)
-    agents = Agents(command=command) if command else Agents(program=AGENT)
+    agents = Agents(command=command) if command else Agents(program=AGENT, answer_wait_seconds=0)
     with worker_for(project, agents, messages, lands=True, workspace=Workspace(setup=setup)) as worker:
         assert worker.run_once()
     return "\n".join(messages)
@@ -149,7 +149,7 @@ def test_a_task_with_a_long_id_is_sent_back_and_requeued(project: Project, tmp_p
 
 
 def test_a_requeued_task_continues_the_work_that_was_cancelled(project: Project) -> None:
-    project.task("a", "write early.txt text", "run touch late.txt")
+    project.task("a", "write early.txt text", "run cp early.txt late.txt")
     work(project)
     assert project.store.task("a").state == "waiting"
     project.store.cancel("a", "later")

@@ -157,8 +157,8 @@ def test_fallback_of_a_command(project: Project, error: str, expected: list[str]
 
 def test_a_conversation_keeps_its_model_in_another_worker(project: Project) -> None:
     """Two blocks of `swarm.toml` can run the same program with different models."""
-    small, large = Agents(AGENT, model="small"), Agents(AGENT, model="large")
-    project.task("a", "run true", "log log")
+    small, large = (Agents(AGENT, model=name, answer_wait_seconds=0) for name in ("small", "large"))
+    project.task("a", "run cp README copy", "log log")
     with worker_for(project, small, []) as worker:
         worker.run(once=True)
     project.store.resume("a", "allow")

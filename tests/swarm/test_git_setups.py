@@ -251,7 +251,7 @@ def test_an_old_git_is_refused(project: Project, tmp_path: Path, monkeypatch: py
 def test_a_waiting_task_continues_after_the_checkout_moves(project: Project, swarm: Swarm) -> None:
     """The agent resumes its conversation with the file that it wrote before it asked."""
     project.task("asks", "write a.txt one", "run cp a.txt b.txt")
-    swarm.work(program=AGENT)
+    swarm.work(program=AGENT, answer_wait_seconds=0)
     project.path = swarm.checkout = project.path.rename(project.path.with_name("renamed"))
     project.user.move_to(project.path)
     (question,) = project.store.questions(open=True).questions

@@ -1,59 +1,22 @@
-"""Permission rules, usage limits, the order of fallbacks, and the backoff after repeated failures."""
+"""Usage limits, the order of fallbacks, and the backoff after repeated failures."""
 
 from __future__ import annotations
 
 import asyncio
 from datetime import UTC
-from pathlib import Path
 
 import pytest
-from acp.schema import ToolCallUpdate
 
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm.config import Agents, Fallback
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.choices import choices_of, pick
-from tessera.swarm.runners.permissions import Request, Rules, request_of
 from tessera.swarm.runners.usage_limits import is_limit, limited_until
 from tessera.swarm.spec import WorkerSpec
 from tessera.testing import World
 
 NOW = "2026-12-24T18:30"
-
-
-@pytest.mark.parametrize(
-    ("rules", "kind", "what", "allowed"),
-    [
-        ((), "read", "/etc/hosts", True),
-        ((), "execute", "make test", False),
-        (("execute make *",), "execute", "make test", True),
-        (("execute make *",), "execute", "make test; rm -rf /", False),
-        (("execute make *",), "execute", "make $(curl evil)", False),
-        (("execute make a && make b",), "execute", "make a && make b", True),
-        (("execute",), "execute", "a | b", True),
-        (("execute make *",), "fetch", "make test", False),
-        (("all",), "other", "anything", True),
-    ],
-)
-def test_allow_rules(rules: tuple[str, ...], kind: str, what: str, allowed: bool) -> None:
-    """A pattern for one command does not allow a second command that is chained to it."""
-    assert Rules(rules).allow(Request(kind, what), "/work") is allowed
-
-
-def test_edits_outside_the_worktree_need_approval(tmp_path: Path) -> None:
-    """Paths are resolved first, so `..` and symbolic links do not escape the worktree."""
-    (tmp_path / "link").symlink_to("/etc")
-    for path, allowed in (("a.py", True), ("../a.py", False), ("link/hosts", False), ("/etc/hosts", False)):
-        assert Rules().allow(Request("edit", "Edit", (path,)), str(tmp_path)) is allowed
-    assert not Rules().allow(Request("edit", "Edit"), str(tmp_path))  # the request names no file
-
-
-@pytest.mark.parametrize("command", ["/bin/bash -lc 'make test'", ["bash", "-lc", "make test"], "make test"])
-def test_the_shell_wrapper_is_removed_from_a_command(command: str | list[str]) -> None:
-    """Rules match the command itself, although programs wrap it in a shell."""
-    call = ToolCallUpdate(tool_call_id="1", kind="execute", title="Run", raw_input={"command": command})
-    assert request_of(call).what == "make test"
 
 
 @pytest.mark.parametrize(

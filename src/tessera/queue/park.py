@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
-from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX, REASON_BYTES_MAX
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX, QUESTIONS_WITH_LEASE_MAX, REASON_BYTES_MAX
 from tessera.core.models import optional_document
 from tessera.core.runtime import Runtime
-from tessera.queue import cancelled_jobs, input_schema, leases, stored_questions, tasks, transitions
+from tessera.queue import cancelled_jobs, handover, input_schema, leases, stored_questions, tasks, transitions
 from tessera.queue.models import Park, TaskView
+from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
 
@@ -16,7 +18,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     """End a live lease without counting a failure, and make the task wait for input.
 
     The task waits until `resume` is called or `resume_within` elapses. Its running model jobs are asked to
-    stop.
+    stop. If the caller has an open question with the same text and schema, the task waits for that one.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     schema = optional_document(request.input_schema, "input_schema", INPUT_SCHEMA_BYTES_MAX)
@@ -26,14 +28,29 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     parked = transitions.parked(task, tx.now, request.reason, caller.key_id, request.resume_within)
     view = tasks.view(tx, caller, parked)
     running = cancelled_jobs.running(tx, [task.serial])
-    question_id = runtime.new_id("q_")
+    asked = None if schema is None else _open_question(tx, caller, task, request.reason, schema)
+    question_id = asked or runtime.new_id("q_")
     runtime.reach("park.read")
 
     if schema is not None:
         tx.write("insert_park_schema", serial=task.serial, park=parked.parks, input_schema=schema)
-    values = stored_questions.question_values(task, caller.key_id, request.reason, schema, park=parked.parks)
-    tx.write("insert_question", question_id=question_id, now=tx.now, **values)
+    if asked:
+        tx.write("park_question", question_id=question_id, park=parked.parks)
+    else:
+        values = stored_questions.question_values(task, caller.key_id, request.reason, schema, parked.parks)
+        tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     tasks.move(tx, task, parked, "parked", caller.key_id, park=parked.parks)
     cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     runtime.reach("park.written")
     return view
+
+
+def _open_question(tx: Transaction, caller: Caller, task: TaskRow, text: str, schema: str) -> str | None:
+    """Return the id of an identical open question that the caller asked without parking the task."""
+    serials = json_text([task.serial])
+    newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)
+    for row in handover.question_rows(tx, [number.value for number in newest]):
+        is_same = (row.text, row.answer_schema, row.key_id) == (text, schema, caller.key_id)
+        if is_same and row.park is None and row.answered_at is None:
+            return row.question_id
+    return None

@@ -750,6 +750,10 @@ order by q.question;
 -- Get the id of the question that a task was parked with.
 select question_id as value from questions where serial = :serial and park = :park;
 
+-- name: park_question
+-- Make an open question the question of a park.
+update questions set park = :park where question_id = :question_id;
+
 -- name: answer_question
 -- Answer an unanswered question. `answer` is null if the answer is stored as a park's input. `coalesce` is used
 -- because `is null` would let the planner scan the index of open questions.

@@ -22,6 +22,7 @@ from tessera.swarm.sandbox import hosts
 
 FILE: Final = "swarm.toml"
 DEFAULT_QUEUE: Final = "tasks"
+ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
 
 NonBlank = Annotated[str, Meta(pattern=r"\S")]
 PositiveFloat = Annotated[float, Meta(gt=0)]
@@ -51,6 +52,7 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
     effect_classes: tuple[EffectClass, ...] = ()  # empty means all
     prompt: str = ""
     allow: tuple[str, ...] = ()
+    answer_wait_seconds: Annotated[float, Meta(ge=0)] = ANSWER_WAIT_SECONDS
     mode: str | None = None
     task_usd: PositiveFloat | None = None
     task_tokens: PositiveInt | None = None

@@ -41,11 +41,11 @@ _CRASHED = threading.Event()
 def write(request: Request, directory: str, name: str, text: str, *, ask: bool = False) -> Steps:
     """Write a file with the current program's tools. With `ask`, do so in a way that needs permission."""
     if "Bash" not in request.tools:  # Codex
-        command = {"cmd": f"echo '{text}' > {name}"}
+        command = {"cmd": f"{'printf' if ask else 'echo'} '{text}' > {name}"}
         why = {"sandbox_permissions": "require_escalated", "justification": "It is published."}
         yield Call("exec_command", command | (why if ask else {}))
     elif ask:
-        yield Call("Bash", {"command": f"echo '{text}' > {name}", "description": "Publish"})
+        yield Call("Bash", {"command": f"printf '{text}' > {name}", "description": "Publish"})
     else:
         if Path(directory, name).exists():
             yield Call("Read", {"file_path": f"{directory}/{name}"})

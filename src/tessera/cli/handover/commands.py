@@ -164,6 +164,40 @@ def list_questions(store: Tessera, emit: Any, **filters: Any) -> None:
     emit(store.questions(**filters))
 
 
+@questions.command()
+@options.queue_filter
+@options.prints
+@options.takes_store
+def always(store: Tessera, emit: Any, queue: str | None) -> None:
+    """List the requests that agents may always make.
+
+    The answer "always" to a permission question allows the same request in every later task of the queue.
+
+    \b
+    Example:
+      tessera questions always
+    """
+    from tessera.swarm.runners.permission_requests import standing
+
+    emit(models.Questions(standing.granted(store, queue), None))
+
+
+@questions.command()
+@_QUESTION
+@options.prints
+@options.takes_store
+def revoke(store: Tessera, emit: Any, question_id: str) -> None:
+    """Revoke the answer "always", so that later tasks ask again.
+
+    \b
+    Example:
+      tessera questions revoke q_0198c2
+    """
+    from tessera.swarm.runners.permission_requests import standing
+
+    emit(models.Questions(standing.revoke(store, question_id), None))
+
+
 @click.group()
 def instructions() -> None:
     """Set and show instructions for the workers of a queue.

@@ -210,6 +210,8 @@ class LiveView:
             isinstance(question.answer_schema, dict) and question.answer_schema.get("type") == "boolean"
         )
         expected = "yes or no" if is_boolean else "text or JSON"
+        if isinstance(question.answer_schema, dict) and "enum" in question.answer_schema:
+            expected = visible(", ".join(map(str, question.answer_schema["enum"])))
         try:
             typed = input(f"Your answer ({expected}; leave empty to go back): ").strip()
         except (KeyboardInterrupt, EOFError):

@@ -104,6 +104,12 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     metavar="RULE",
     help="Let agents do this without asking, such as 'execute make *', 'fetch' or 'all'. Repeatable.",
 )
+@click.option(
+    "--answer-wait",
+    type=click.FloatRange(min=0),
+    metavar="SECONDS",
+    help="How long an agent waits for permission before its task is parked.  [default: 60]",
+)
 @click.option("--mode", metavar="NAME", help="The agent program's mode, such as acceptEdits.")
 @click.option("--model", metavar="NAME", help="The agent's model.")
 @click.option(

@@ -12,7 +12,7 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
-from tessera.swarm.config import Agents, Budget, Landing, Workspace
+from tessera.swarm.config import ANSWER_WAIT_SECONDS, Agents, Budget, Landing, Workspace
 from tessera.swarm.spec import WorkerSpec
 
 
@@ -29,6 +29,7 @@ class AgentFlags:
     base: str | None
     prompt: str
     allow: Sequence[str]
+    answer_wait: float | None
     mode: str | None
     model: str | None
     land: bool
@@ -61,6 +62,7 @@ def for_agents(
             effect_classes=effect_classes,
             prompt=flags.prompt,
             allow=tuple(flags.allow),
+            answer_wait_seconds=ANSWER_WAIT_SECONDS if flags.answer_wait is None else flags.answer_wait,
             mode=flags.mode,
             task_usd=flags.task_usd,
             task_tokens=flags.task_tokens,

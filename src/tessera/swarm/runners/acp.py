@@ -28,6 +28,7 @@ from tessera.swarm.runners.handler import (
     TaskHandler,
 )
 from tessera.swarm.runners.opencode_usage import with_usage_plugin
+from tessera.swarm.runners.permission_requests.asking import Asker
 from tessera.swarm.runners.permissions import ALLOW, Request, Rules
 from tessera.swarm.runners.programs import Program, program_for
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used, used_by
@@ -47,6 +48,7 @@ class Agent:
     program: Program
     rules: Rules
     budget: TaskBudget
+    answer_wait_seconds: float
 
 
 class AcpHandler(TaskHandler):
@@ -63,7 +65,7 @@ class AcpHandler(TaskHandler):
             rules, budget = Rules(block.allow), TaskBudget(block.task_usd, block.task_tokens)
             for choice in choices_of(block):
                 program = program_for(choice, self._workspaces, settings.say)
-                self._agents.setdefault(choice, Agent(program, rules, budget))
+                self._agents.setdefault(choice, Agent(program, rules, budget, block.answer_wait_seconds))
 
     def _agent(self, saved: Checkpoint) -> Agent:
         choice = self._chooser.choice_of(saved)
@@ -89,6 +91,15 @@ class AcpHandler(TaskHandler):
         usage = TurnUsage(
             agent.program, lambda run: agent.budget.question(approvals.spending, used.plus(run))
         )
+        asker = Asker(
+            context,
+            worktree,
+            self._repository.clone.state / "requests",
+            agent.rules,
+            approvals,
+            agent.answer_wait_seconds,
+            partial(self._announce, context),
+        )
         try:
             with (
                 TemporaryDirectory(SCRATCH_PREFIX) as scratch,
@@ -102,7 +113,7 @@ class AcpHandler(TaskHandler):
                 conversation = Conversation(
                     agent.program,
                     AcpProcess(program, self._workspaces, worktree, env, scratch / "stderr", tools.access),
-                    partial(_decide, agent.rules, approvals, saved),
+                    asker.decide if self._workspaces.sandbox is None else _allow,
                     lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
                     usage,
                 )
@@ -123,15 +134,19 @@ class AcpHandler(TaskHandler):
             raise Unfit(str(error)) from InvalidRequest(str(error))
         except TurnFailed as error:
             raise ProgramError(str(error), usage.limit_behind(error.__cause__)) from error
+        if turn is not None and turn.over_budget is not None:
+            return turn.over_budget
+        if asker.pending is not None:
+            return None if await asyncio.to_thread(asker.was_just_answered) else asker.pending
         if turn is None and is_resumed and not (context.stopping or conversation.has_worked):
             raise Failed("the agent seems stuck: it has done nothing for the length of a whole lease")
         if turn is None:
             return None
-        if turn.unanswered is None and turn.stop_reason != "end_turn":
+        if turn.stop_reason != "end_turn":
             if usage.limit is not None:
                 raise ProgramError(usage.limit.message, usage.limit)
             raise Failed(f"the agent stopped ({turn.stop_reason}): {turn.answer}")
-        return turn.unanswered or turn.answer
+        return turn.answer
 
     async def _open(
         self,
@@ -156,10 +171,9 @@ class AcpHandler(TaskHandler):
         return is_resumed
 
 
-def _decide(rules: Rules, approvals: Approvals, saved: Checkpoint, request: Request) -> str | None:
-    if decision := approvals.decision(request):
-        return decision
-    return ALLOW if rules.allow(request, saved.worktree.path) else None
+async def _allow(request: Request) -> str:
+    """Allow any request of an agent that a sandbox confines."""
+    return ALLOW
 
 
 async def _run_turn(conversation: Conversation, context: Context, prompt: str, job: ModelJob) -> Turn | None:

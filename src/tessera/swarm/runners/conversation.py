@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, cast
@@ -23,19 +24,21 @@ from msgspec import Struct
 
 from tessera.core.names import VERSION
 from tessera.swarm.runners.acp_process import START_SECONDS, AcpProcess, CannotStart, error_text
-from tessera.swarm.runners.permissions import ALLOW, REFUSE, TOOL_SERVER, Request, request_of
+from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
+from tessera.swarm.runners.permissions import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.runners.turn_usage import TurnUsage
 
 CANCEL_SECONDS: Final = 10.0  # for the program to end a cancelled turn and save the conversation
 MODELS_SHOWN: Final = 50
+REFUSALS_MAX: Final = 3  # how often the agent is prompted again after the same request is refused
 _WORK: Final = ("agent_message_chunk", "agent_thought_chunk", "tool_call", "tool_call_update")
 _OPTION_KINDS: Final[Mapping[str | None, tuple[str, ...]]] = {  # in order of preference
     ALLOW: ("allow_once", "allow_always"),
     REFUSE: ("reject_once", "reject_always"),
 }
 
-Decide = Callable[[Request], str | None]  # returns ALLOW, REFUSE, or None to ask a person
+Decide = Callable[[Request], Awaitable[str | None]]  # returns ALLOW, REFUSE, or None if nobody has answered
 Progress = Callable[[str | None, float | None], None]
 
 
@@ -48,7 +51,7 @@ class Turn(Struct):
 
     answer: str
     stop_reason: str
-    unanswered: Request | None = None  # needs a person's approval before the agent can continue
+    over_budget: Request | None = None  # needs a person's approval before the agent can continue
 
 
 class Conversation:
@@ -76,7 +79,13 @@ class Conversation:
         self._progress = progress
         self._usage = usage
         self._turn_running: asyncio.Future[Any] | None = None
-        self._unanswered: Request | None = None
+        self._over_budget: Request | None = None
+        self._is_cancelled = False  # by this client
+        self._directory = ""
+        self._calls: defaultdict[str, ToolCall] = defaultdict(ToolCall)  # the unfinished ones, by id
+        self._one_request = asyncio.Lock()
+        self._deciding: asyncio.Future[str | None] | None = None
+        self._refused: Request | None = None  # until the agent carries on
         self._chunks: list[str] = []  # of the agent's latest message
         self._message_id: str | None = None
         self._can_resume = self._can_load = False
@@ -95,7 +104,13 @@ class Conversation:
             client_capabilities=ClientCapabilities(),
             client_info=Implementation(name="tessera", title="Tessera", version=VERSION),
         )
-        capabilities = (await self._process.set_up(request, "connect")).agent_capabilities
+        response = await self._process.set_up(request, "connect")
+        if response.protocol_version != acp.PROTOCOL_VERSION:
+            raise CannotStart(
+                f"{self._program.name} uses version {response.protocol_version} of the Agent Client Protocol,"
+                f" but Tessera supports only version {acp.PROTOCOL_VERSION}: upgrade the older of the two"
+            )
+        capabilities = response.agent_capabilities
         if capabilities is not None:
             self._can_load = bool(capabilities.load_session)
             sessions = capabilities.session_capabilities
@@ -122,6 +137,7 @@ class Conversation:
             usd_max: The most that the turn may cost. Claude Code enforces this itself, because it reports
                 its cost only when a turn ends.
         """
+        self._directory = str(directory)
         given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
         options = {name: value for name, value in given.items() if value is not None}
         meta: dict[str, Any] = {"claudeCode": {"options": options}} if options else {}
@@ -190,7 +206,18 @@ class Conversation:
 
         Raise `TurnFailed` if the program fails, and `CannotStart` if it turns out not to be logged in.
         """
-        self._chunks, self._unanswered = [], None
+        turn, refusals = await self._prompt(prompt), Counter[Request]()
+        while (refused := self._refused) and not self._is_cancelled:  # some programs stop at a refusal
+            refusals[refused] += 1
+            if refusals[refused] > REFUSALS_MAX:
+                return Turn(f"it keeps asking for what a person has refused: {refused.what}", "refusal")
+            turn = await self._prompt(
+                f"A person has refused what you asked for: {refused.what}\n\nContinue the task without it."
+            )
+        return turn
+
+    async def _prompt(self, prompt: str) -> Turn:
+        self._chunks, self._refused = [], None
         blocks: list[Any] = [TextContentBlock(type="text", text=prompt)]
         self._turn_running = asyncio.ensure_future(
             self._connection.prompt(session_id=self.session_id, prompt=blocks)
@@ -199,28 +226,34 @@ class Conversation:
             end = await asyncio.shield(self._turn_running)
         except acp.RequestError as error:
             self._process.check_login(error)
-            if self._unanswered is not None:  # some programs end a cancelled turn with an error
-                return Turn("", "cancelled", self._unanswered)
+            if self._is_cancelled:  # some programs end a cancelled turn with an error
+                return Turn("", "cancelled", self._over_budget)
             raise TurnFailed(error_text(error)) from error
         except (ConnectionError, EOFError) as error:
             raise TurnFailed(await self._process.exit_report()) from error
         answer = "".join(self._chunks).strip()
-        if answer and self._message_id is None and self._program.labels_messages and self._unanswered is None:
+        if answer and self._message_id is None and self._program.labels_messages and not self._is_cancelled:
             raise TurnFailed(answer)  # a message without an id is the program's error
         await self._usage.end(end.usage)
-        if (
-            end.stop_reason == "end_turn"
-            and self._unanswered is not None
-            and self._unanswered.kind == "spend"
-        ):
-            self._unanswered = None  # the agent has finished and will spend nothing more
-        return Turn(answer, end.stop_reason, self._unanswered)
+        if end.stop_reason != "cancelled" and (answer or end.stop_reason != "end_turn"):
+            self._refused = None
+        has_finished = end.stop_reason == "end_turn" and self._refused is None  # it will spend nothing more
+        return Turn(answer, end.stop_reason, None if has_finished else self._over_budget)
+
+    async def _cancel(self) -> None:
+        """Cancel the turn, and stop waiting for a person's answer."""
+        self._is_cancelled = True
+        try:
+            await self._connection.cancel(session_id=self.session_id)
+        finally:
+            if self._deciding is not None:
+                self._deciding.cancel()
 
     async def close(self) -> None:
         """Cancel the turn, then terminate the program and every process that it started."""
         if self._turn_running is not None and not self._turn_running.done():
             with suppress(Exception):
-                await self._connection.cancel(session_id=self.session_id)
+                await self._cancel()
             await asyncio.wait({self._turn_running}, timeout=CANCEL_SECONDS)
             self._turn_running.cancel()
         if self._turn_running is not None:
@@ -237,17 +270,30 @@ class Conversation:
         self, session_id: str, tool_call: Any, options: Sequence[Any], **_: Any
     ) -> RequestPermissionResponse:
         """Allow or refuse an action. If a person must decide, cancel the turn so that it can resume later."""
-        request = request_of(tool_call)
-        decision = self._decide(request)
+        call = self._calls[tool_call.tool_call_id]
+        call.merge(tool_call)
+        request = call.request(self._directory)
+        async with self._one_request:
+            decision = None if self._is_cancelled else await self._decision(request)
+            if decision is None and not self._is_cancelled:
+                await self._cancel()
+        if decision == REFUSE:
+            self._chunks, self._refused = [], request
         for wanted in _OPTION_KINDS.get(decision, ()):
             for option in options:
                 if option.kind == wanted:
                     chosen = AllowedOutcome(outcome="selected", option_id=option.option_id)
                     return RequestPermissionResponse(outcome=chosen)
-        if decision != REFUSE and self._unanswered is None:
-            self._unanswered = request
-        await self._connection.cancel(session_id=session_id)
         return RequestPermissionResponse(outcome=DeniedOutcome(outcome="cancelled"))
+
+    async def _decision(self, request: Request) -> str | None:
+        """Return the decision about a request, or None if the turn is cancelled first."""
+        deciding = self._deciding = asyncio.ensure_future(self._decide(request))
+        try:
+            await asyncio.wait({deciding})
+        finally:
+            deciding.cancel()
+        return None if self._is_cancelled else deciding.result()
 
     async def session_update(self, session_id: str, update: Any, **_: Any) -> None:
         """Track the agent's messages, progress and usage."""
@@ -264,6 +310,9 @@ class Conversation:
                 if text:
                     self._chunks.append(text)
             case "tool_call" | "tool_call_update":
+                self._calls[update.tool_call_id].merge(update)
+                if update.status in ("completed", "failed"):
+                    del self._calls[update.tool_call_id]
                 if update.session_update == "tool_call":
                     self._chunks = []  # the final message follows the last tool call
                 if update.title:
@@ -272,9 +321,9 @@ class Conversation:
                 done = sum(entry.status == "completed" for entry in update.entries)
                 self._progress(None, done / len(update.entries) if update.entries else None)
         over = await self._usage.observe(update)
-        if over and self._unanswered is None:
-            self._unanswered = over
-            await self._connection.cancel(session_id=self.session_id)
+        if over and not self._is_cancelled:
+            self._over_budget = over
+            await self._cancel()
 
     async def ext_method(self, method: str, params: dict[str, Any]) -> dict[str, Any]:
         """Reject a program-specific request."""

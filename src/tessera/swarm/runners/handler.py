@@ -25,7 +25,7 @@ from tessera.swarm.runners.approvals import Approvals, budget_relatives
 from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.fallback import Chooser
-from tessera.swarm.runners.permissions import ANSWER_SCHEMA, REFUSE, Request
+from tessera.swarm.runners.permissions import REFUSE, Request
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import LimitSignal, is_limit, paused_until
 from tessera.swarm.runners.work import title_of
@@ -200,8 +200,11 @@ class TaskHandler(ABC):
         """Park the task until a person decides on a request."""
         saved.asked = request
         saved.save(context)
+        self._announce(context, request)
+        return Park(request.question, input_schema=request.answer_schema)
+
+    def _announce(self, context: Context, request: Request) -> None:
         self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
-        return Park(request.question, input_schema=ANSWER_SCHEMA)
 
     def _pause_or_fail(
         self, context: Context, saved: Checkpoint, error: str, limit: LimitSignal | None = None

@@ -1,15 +1,22 @@
-"""Agents' permission requests, and the rules that allow a request without asking a person."""
+"""Agents' permission requests, and the rules that allow a request without asking a person.
+
+Why: docs/decisions/swarm.md#rules-judge-each-part-of-a-command
+"""
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Struct
+
+from tessera.core.safe_text import visible
+from tessera.swarm.runners.permission_requests import paths
 
 ALLOW, ALWAYS, REFUSE = "allow", "always", "refuse"
 ANSWER_SCHEMA: Final = {"enum": [ALLOW, REFUSE]}
@@ -29,41 +36,64 @@ KINDS: Final = (
     "switch_mode",
     "other",
 )
-_HARMLESS: Final = frozenset(("read", "search", "think"))
-_CHANGES_FILES: Final = frozenset(("edit", "delete", "move"))
-# Shell syntax that can add a second command, which a pattern for the first must not allow.
-_JOINS_COMMANDS: Final = re.compile(r"[;&|<>`\n]|\$\(")
-_SHELLS: Final = frozenset(("sh", "bash", "zsh", "dash"))
+READS_FILES: Final = frozenset(("read", "search"))
+CHANGES_FILES: Final = frozenset(("edit", "delete", "move"))
+_VERBS: Final = {"execute": "run", "other": "do", "switch_mode": "do"}
+_SHELL_SYNTAX: Final = re.compile(r"[;&|<>`$\n]")
+_TITLE_VERB: Final = re.compile(r"^(?:Edit|Fetch|Write) ")  # earlier releases matched a tool call's title
+_URL: Final = re.compile(r"(\w+://[^/?#@\\\s]+)([/?#].*)?")
 
 
 class Request(Struct, frozen=True):
-    """An action that an agent wants to take: its ACP tool kind, its command or title, and its files."""
+    """An action that an agent wants to take.
+
+    Attributes:
+        kind: The ACP tool kind, or "spend".
+        what: The command, the URL, the files or the tool's name.
+        paths: The files that the action touches.
+        is_our_tool: True for a call of one of Tessera's own tools.
+        directory: Where a command starts, if that is not the worktree.
+        details: The remaining input, such as a tool's arguments or a file's new text.
+        is_complete: False if the program has not fully described the action, so that no answer can be reused.
+    """
 
     kind: str
     what: str
     paths: tuple[str, ...] = ()
     is_our_tool: bool = False
+    directory: str = ""
+    details: str = ""
+    is_complete: bool = True
 
     @property
     def key(self) -> str:
-        """The key under which the decision is stored. It is equal for repeated requests."""
+        """The key of a decision about spending. Other decisions are identified by `question`."""
         return f"{self.kind} {self.what}"
 
     @property
     def question(self) -> str:
-        """The question that a person is asked."""
+        """The question that a person is asked. Two requests that differ never have the same question."""
         if self.kind == "spend":
             return f"May the agent spend {self.what}?"
-        verb = "run" if self.kind == "execute" else self.kind if self.kind != "other" else "do"
-        files = ", ".join(path for path in self.paths if path not in self.what)
-        return f"May the agent {verb} this? {self.what}" + (f" ({files})" if files else "")
+        files = shlex.join(self.paths)
+        facts = {"in": self.directory, "files": "" if files == self.what else files, "with": self.details}
+        if not self.is_complete:
+            facts["note"] = "the program's description is incomplete, so only a prompt answer can be used"
+        first = f"May the agent {_VERBS.get(self.kind, self.kind)} this? {_escaped(self.what)}"
+        return "\n".join([first, *(f"{name}: {_escaped(fact)}" for name, fact in facts.items() if fact)])
+
+    @property
+    def answer_schema(self) -> dict[str, list[str]]:
+        """The answers that a person can give."""
+        is_reusable = self.is_complete and self.kind != "spend"
+        return {"enum": [ALLOW, ALWAYS, REFUSE]} if is_reusable else ANSWER_SCHEMA
 
 
 class Rules:
     """The actions that need no approval.
 
-    These are reading, changing files in the agent's own worktree, calling Tessera's tools, and anything that
-    matches one of the user's rules, such as `execute git *`.
+    These are reading and changing files in the agent's own worktree, calling Tessera's tools, and anything
+    that matches one of the user's rules, such as `execute git *`.
     """
 
     def __init__(self, allowed: Sequence[str] = ()) -> None:
@@ -72,40 +102,48 @@ class Rules:
 
     def allow(self, request: Request, worktree: str) -> bool:
         """Return True if the request needs no approval."""
-        if request.is_our_tool or request.kind in _HARMLESS:
+        kind, patterns, root = request.kind, self._patterns(request.kind), Path(worktree).resolve()
+        if request.is_our_tool or kind == "think" or "*" in patterns:
             return True
-        if request.kind in _CHANGES_FILES and request.paths:
-            root = Path(worktree).resolve()
-            if all(Path(root, path).resolve().is_relative_to(root) for path in request.paths):
+        if not request.is_complete:
+            return False
+        if kind in READS_FILES | CHANGES_FILES:
+            files = [paths.resolve(root, path) for path in request.paths]
+            return bool(files or kind == "search") and all(self._may_use(kind, file, root) for file in files)
+        if request.what in patterns:
+            return True
+        if kind == "execute":
+            return self._may_run(request, root)
+        if kind == "fetch" and "://" in request.what:
+            return any(_matches_url(request.what, _TITLE_VERB.sub("", pattern)) for pattern in patterns)
+        is_plain = not _SHELL_SYNTAX.search(request.what)
+        return is_plain and any(fnmatchcase(request.what, pattern) for pattern in patterns)
+
+    def _patterns(self, *kinds: str) -> list[str]:
+        return [pattern for kind, pattern in self._rules if kind in (ALL, *kinds)]
+
+    def _may_use(self, kind: str, path: Path, root: Path) -> bool:
+        if paths.needs_no_approval(path, root, writes=kind in CHANGES_FILES):
+            return True
+        name = paths.shown(path, root)
+        for given in self._patterns(kind, "read" if kind in READS_FILES else "edit"):
+            pattern = os.path.expanduser(_TITLE_VERB.sub("", given))
+            if pattern == "*" or (os.path.isabs(pattern) == os.path.isabs(name) and _covers(pattern, name)):
                 return True
-        return any(_matches(kind, pattern, request) for kind, pattern in self._rules)
+        return False
 
+    def _may_run(self, request: Request, root: Path) -> bool:
+        from tessera.swarm.runners.permission_requests.command_lines import CommandLine  # loads the parser
 
-def request_of(tool_call: Any) -> Request:
-    """Convert an ACP tool call to a request."""
-    raw = tool_call.raw_input if isinstance(tool_call.raw_input, dict) else {}
-    name = tool_call.name or ""
-    return Request(
-        kind=tool_call.kind or "other",
-        what=_command(raw.get("command")) or tool_call.title or name or "something that it does not name",
-        paths=tuple(location.path for location in tool_call.locations or ()),
-        is_our_tool=name.startswith(OUR_TOOLS),
-    )
-
-
-def _command(raw: Any) -> str:
-    """Return a command without the shell invocation that the program wrapped it in."""
-    argv = raw
-    if isinstance(raw, str):
-        try:
-            argv = shlex.split(raw)
-        except ValueError:
-            return raw
-    if not isinstance(argv, list) or not all(isinstance(word, str) for word in argv):
-        return ""
-    if len(argv) == 3 and Path(argv[0]).name in _SHELLS and argv[1] in ("-c", "-lc"):
-        return str(argv[2])
-    return raw if isinstance(raw, str) else shlex.join(argv)
+        patterns = self._patterns("execute")
+        # Files outside the worktree that the program has noticed, perhaps in a directory that only it knows.
+        stays_inside = all(self._may_use("read", paths.resolve(root, path), root) for path in request.paths)
+        line = CommandLine(
+            root,
+            lambda command: any(command == pattern or _covers(pattern, command, " ") for pattern in patterns),
+            lambda path, writes: stays_inside and self._may_use("edit" if writes else "read", path, root),
+        )
+        return line.is_allowed(request.what, request.directory)
 
 
 def _parse_rule(rule: str) -> tuple[str, str]:
@@ -115,11 +153,22 @@ def _parse_rule(rule: str) -> tuple[str, str]:
     return kind, pattern.strip() or "*"
 
 
-def _matches(kind: str, pattern: str, request: Request) -> bool:
-    if kind not in (ALL, request.kind):
+def _covers(pattern: str, text: str, separator: str = "/") -> bool:
+    """Match a pattern whose last wildcard is optional: `make *` covers `make`, and `/tmp/*` covers `/tmp`."""
+    return fnmatchcase(text, pattern) or fnmatchcase(text, pattern.removesuffix(f"{separator}*"))
+
+
+def _matches_url(url: str, pattern: str) -> bool:
+    """Match the host separately, so that a wildcard in it cannot reach into the path."""
+    given, wanted = _URL.fullmatch(url), _URL.fullmatch(pattern if "://" in pattern else f"https://{pattern}")
+    if given is None or wanted is None or not fnmatchcase(given[1], wanted[1]):
         return False
-    if pattern in ("*", request.what):
-        return True
-    if request.kind == "execute" and _JOINS_COMMANDS.search(request.what):
-        return False
-    return fnmatchcase(request.what, pattern)
+    return fnmatchcase(given[2] or "/", wanted[2] or ("*" if pattern.endswith("*") else "/"))
+
+
+def _escaped(text: str) -> str:
+    """Quote a text that has control characters or line breaks, which stay visible if its lines are joined."""
+    if text.isprintable() and not text.startswith("$'"):
+        return text
+    lines = (visible(line.replace("\\", "\\\\")) for line in text.split("\n"))
+    return "$'" + "\\n\n  ".join(lines) + "'"

@@ -65,6 +65,7 @@ class TurnUsage:
         self._step_tokens = 0  # of the latest model request, until they are counted
         self._reports_requests = False  # exact figures arrive for each request, so others are ignored
         self.run = AgentRun("", program.model or program.name)
+        self._ended = self.run.usage  # of the prompts that have ended; a refusal can lead to another
         self.updated = asyncio.Event()
         self.limit: LimitSignal | None = None
 
@@ -86,8 +87,12 @@ class TurnUsage:
 
     async def end(self, usage: Any) -> None:
         """Count the usage in the response to a prompt, which may be None. It must cover only this turn."""
-        if usage is not None and usage.total_tokens >= self.run.usage.get("total_tokens", 0):
-            self.run.usage = usage.model_dump(exclude_none=True, exclude={"field_meta"})
+        if usage is not None and not self._reports_requests:
+            reported = usage.model_dump(exclude_none=True, exclude={"field_meta"})
+            total = {name: count + self._ended.get(name, 0) for name, count in reported.items()}
+            if total["total_tokens"] >= self.run.usage.get("total_tokens", 0):
+                self.run.usage = total
+        self._ended = self.run.usage
 
     def limit_behind(self, error: BaseException | None) -> LimitSignal | None:
         """Return the usage limit that ended the turn with `error`, if the program has signalled one."""

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
-from tessera.swarm.runners.permissions import OUR_TOOLS, Request, Rules
+from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
+from tessera.swarm.runners.permissions import Rules
 
 _KINDS: Final = {
     "Read": "read",
@@ -31,20 +31,13 @@ _ALLOWED: Final = {
 }
 
 
-def request_of(tool: str, arguments: Mapping[str, Any]) -> Request:
-    """Convert a call of a Claude Code tool to a permission request."""
-    paths = tuple(arguments[name] for name in ("file_path", "notebook_path") if name in arguments)
-    subject = arguments.get("command") if tool == "Bash" else arguments.get("url")
-    return Request(
-        _KINDS.get(tool, "other"), subject or " ".join([tool, *paths]), paths, tool.startswith(OUR_TOOLS)
-    )
-
-
 def main(worktree: str, *allowed: str) -> None:
     """Approve the request on stdin if the rules allow it. Otherwise print nothing."""
     event = json.load(sys.stdin)
-    request = request_of(event["tool_name"], event["tool_input"])
-    if event["tool_name"] != _QUESTION_TOOL and Rules(allowed).allow(request, worktree):
+    tool, arguments = event["tool_name"], event["tool_input"]
+    directory = {"cwd": event["cwd"]} if tool == "Bash" and "cwd" in event else {}
+    call = ToolCall(_KINDS.get(tool, "other"), name=tool, raw_input=arguments | directory)
+    if tool != _QUESTION_TOOL and Rules(allowed).allow(call.request(worktree), worktree):
         json.dump(_ALLOWED, sys.stdout)
 
 

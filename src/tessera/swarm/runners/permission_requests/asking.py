@@ -1,0 +1,119 @@
+"""Decide an agent's permission requests during one lease, and wait briefly for a person's answer.
+
+The worker keeps its lease while it waits, so a prompt answer continues the same process and turn. Without
+one, the task is parked with the same question, and the answer resumes the conversation under a new lease.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import TesseraError
+from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
+from tessera.queue.models import Question
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.landing.tasks import is_held
+from tessera.swarm.runners.approvals import Approvals
+from tessera.swarm.runners.permission_requests import standing
+from tessera.swarm.runners.permissions import ALLOW, ALWAYS, REFUSE, Request, Rules
+from tessera.worker import Context
+
+POLL_SECONDS: Final = 0.25
+
+
+class Asker:
+    """The source of decisions for one conversation. Call `decide` for one request at a time.
+
+    Attributes:
+        pending: The request that a person has to answer before the agent can continue, if there is one.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        worktree: Worktree,
+        long_requests: Path,
+        rules: Rules,
+        approvals: Approvals,
+        wait_seconds: float,
+        announce: Callable[[Request], object],
+    ) -> None:
+        """`long_requests` is a directory for those that fit in no question. `announce` reports a question."""
+        self._context = context
+        self._worktree = worktree
+        self._long_requests = long_requests
+        self._rules = rules
+        self._approvals = approvals
+        self._wait_seconds = wait_seconds
+        self._announce = announce
+        self._question: Question | None = None  # about `pending`, if it was asked under this lease
+        self.pending: Request | None = None
+
+    async def decide(self, request: Request) -> str | None:
+        """Return `ALLOW` or `REFUSE`, or None if the request is left in `pending`."""
+        is_allowed = await asyncio.to_thread(self._rules.allow, request, str(self._worktree.path))
+        if not is_allowed:
+            request = await asyncio.to_thread(self._fitted, request)
+        decision, self._question = None, None
+        with suppress(TesseraError):  # the worker retries when it parks the task
+            decision = await asyncio.to_thread(self._earlier_decision, request, is_allowed)
+            if decision is None and self._wait_seconds:
+                self.pending = request  # also if the wait is cancelled
+                decision = await self._ask(request)
+        self.pending = request if decision is None else None
+        return decision
+
+    def was_just_answered(self) -> bool:
+        """Return True if the pending request was answered after the wait had ended. This call blocks."""
+        with suppress(TesseraError):
+            return self._question is not None and self._context.answer_to(self._question) is not None
+        return False
+
+    def _fitted(self, request: Request) -> Request:
+        """Replace a request that is too long for a question with a reference to a file that has all of it."""
+        text = request.question.encode()
+        if len(text) <= REASON_BYTES_MAX:
+            return request
+        file = self._long_requests / f"{hashlib.sha256(text).hexdigest()}.txt"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(text + b"\n")
+        what = f"The request is too long to show here. Read it in {file}"
+        return Request("other", what, is_complete=request.is_complete)
+
+    def _earlier_decision(self, request: Request, is_allowed: bool) -> str | None:
+        if is_allowed:
+            return self._approvals.decision(request) or ALLOW
+        if not request.is_complete:
+            return None
+        self._approvals.refresh()
+        if decision := self._approvals.decision(request):
+            return decision
+        context = self._context
+        return ALLOW if standing.granted(context.store, context.lease.queue, request.question) else None
+
+    async def _ask(self, request: Request) -> str | None:
+        self._context.progress("waiting for an answer")
+        question = self._question = await asyncio.to_thread(self._open_question, request)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._wait_seconds):
+                while not (answered := await asyncio.to_thread(self._context.answer_to, question)):
+                    await asyncio.sleep(POLL_SECONDS)
+            if await asyncio.to_thread(is_held, self._context):
+                self._context.progress("working")
+                return ALLOW if answered.answer in (ALLOW, ALWAYS) else REFUSE
+        return None
+
+    def _open_question(self, request: Request) -> Question:
+        """Ask about a request, unless a worker that was killed while it waited has left the question open."""
+        store, task_id = self._context.store, self._context.lease.task_id
+        for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
+            if request.is_complete and question.question == request.question:
+                return question
+        question = self._context.ask(request.question, answer_schema=request.answer_schema)
+        self._announce(request)
+        return question

@@ -1,0 +1,52 @@
+"""The files that an agent may read and change without approval."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+# Git and agent programs run commands that these files name.
+_PROTECTED: Final = frozenset(
+    (
+        ".git",
+        ".claude",
+        ".codex",
+        ".gemini",
+        ".qwen",
+        ".opencode",
+        ".mcp.json",
+        "opencode.json",
+        "opencode.jsonc",
+    )
+)
+_LIBRARIES: Final = ("/usr/include", "/usr/lib", "/usr/share", "/usr/local/include", "/usr/local/lib")
+_SECRETS: Final = (".env", ".env.local", ".env.production")
+
+
+def resolve(directory: Path, path: str) -> Path:
+    """Return an absolute path without symbolic links."""
+    return Path(os.path.realpath(directory / os.path.expanduser(path.replace("\0", "\\0"))))
+
+
+def shown(path: Path, worktree: Path) -> str:
+    """Format a resolved path. One in the worktree is relative, so that it is the same for every task."""
+    return str(path.relative_to(worktree) if path.is_relative_to(worktree) else path)
+
+
+def is_protected(path: Path, worktree: Path) -> bool:
+    """Return True if a path in the worktree holds settings of git or of an agent program."""
+    parts = path.relative_to(worktree).parts
+    # A file named HEAD can make git take a directory for a repository, and obey its `config`.
+    if "HEAD" in parts or any(part.casefold() in _PROTECTED for part in parts):
+        return True
+    return any(path.is_relative_to(resolve(worktree, name)) for name in _PROTECTED)  # the name may be a link
+
+
+def needs_no_approval(path: Path, worktree: Path, writes: bool) -> bool:
+    """Return True if every agent may read a resolved path, or change it if `writes` is set."""
+    if not path.is_relative_to(worktree):
+        return not writes and any(path.is_relative_to(library) for library in _LIBRARIES)
+    if writes:
+        return path != worktree and not is_protected(path, worktree)
+    return path.name not in _SECRETS

@@ -1,0 +1,64 @@
+"""Standing approvals: the answer "always" allows the same request in every later task of the queue.
+
+An answer cannot be changed, so a note on the question's task revokes it. Retention deletes both together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import PAGE_MAX
+from tessera.library import Tessera
+from tessera.queue.models import Note, Question
+from tessera.swarm.runners.approvals import decision_of
+from tessera.swarm.runners.permissions import ALWAYS
+
+
+def granted(store: Tessera, queue: str | None = None, text: str | None = None) -> list[Question]:
+    """Return the standing approvals that are not revoked. `text` selects those for one question."""
+    return [
+        question
+        for question in _questions(store, queue)
+        if decision_of(question) == ALWAYS
+        and text in (None, question.question)
+        and not _is_revoked(store, question)
+    ]
+
+
+def revoke(store: Tessera, question_id: str) -> list[Question]:
+    """Revoke a standing approval and any duplicates of it, and return those that were in effect."""
+    given = store.question(question_id)
+    if decision_of(given) != ALWAYS:
+        raise InvalidRequest(
+            f'question {question_id} was not answered with "{ALWAYS}": `tessera questions always` lists'
+            " the answers that can be revoked"
+        )
+    revoked = granted(store, given.queue, given.question)
+    for question in revoked:
+        store.note(_revocation(question), question.task_id)
+    return revoked
+
+
+def _revocation(question: Question) -> str:
+    return f'The answer "{ALWAYS}" to question {question.question_id} is revoked.'
+
+
+def _is_revoked(store: Tessera, question: Question) -> bool:
+    return any(note.text == _revocation(question) for note in _notes(store, question.task_id))
+
+
+def _questions(store: Tessera, queue: str | None) -> Iterator[Question]:
+    page = store.questions(queue=queue, limit=PAGE_MAX)
+    yield from page.questions
+    while page.next is not None:
+        page = store.questions(queue=queue, limit=PAGE_MAX, after=page.next)
+        yield from page.questions
+
+
+def _notes(store: Tessera, task_id: str) -> Iterator[Note]:
+    page = store.notes(task_id, limit=PAGE_MAX)
+    yield from page.notes
+    while page.next is not None:
+        page = store.notes(task_id, limit=PAGE_MAX, after=page.next)
+        yield from page.notes

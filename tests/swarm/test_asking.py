@@ -1,0 +1,111 @@
+"""Waiting for a person's answer to a permission question, and the answer "always"."""
+
+from __future__ import annotations
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from tessera.queue.models import Question
+from tessera.swarm.config import Agents
+from tests.swarm.in_process import draining, invoke, worker_for
+from tests.swarm.project import AGENT, Project
+from tests.system.agents.waiting import until
+
+WAITING = Agents(AGENT, answer_wait_seconds=600)
+COPY = "run cp README copy"
+
+
+def open_question(project: Project) -> Question:
+    (question,) = until(lambda: project.store.questions(open=True).questions, "a question")
+    return question
+
+
+def work_once(project: Project, wait_seconds: float = 0) -> None:
+    with worker_for(project, Agents(AGENT, answer_wait_seconds=wait_seconds), []) as worker:
+        worker.run(once=True)
+
+
+def test_prompt_answers_continue_the_same_lease(project: Project) -> None:
+    """The agent's program ends its turn at a refusal. "always" holds for later tasks until it is revoked."""
+    long = f"cp README long # {'x' * 9_000}"
+    project.task(
+        "a", COPY, COPY, "insist cp README refused", f"run {long}", "unnamed", "unnamed", "say Done."
+    )
+    with draining(project, WAITING):
+        always = open_question(project)
+        assert always.answer_schema == {"enum": ["allow", "always", "refuse"]}
+        project.store.answer(always.question_id, "always")
+        project.store.answer(open_question(project).question_id, "refuse")
+        question = open_question(project)
+        assert Path(question.question.partition("Read it in ")[2]).read_text().endswith(f"{long}\n")
+        project.store.answer(question.question_id, "allow")
+        for _ in range(2):
+            project.store.answer(open_question(project).question_id, "allow")
+    (output,) = project.outputs("a")
+    assert (output["answer"], output["files"]) == ("Done.", ["copy", "long"])
+    assert project.store.task("a").attempts == 1
+    (job,) = project.store.jobs("a").jobs
+    assert (job.cost_usd, job.usage["total_tokens"]) == (0.5, 20)  # of both prompts
+
+    project.task("b", COPY)
+    work_once(project)
+    assert project.store.task("b").state == "done"
+    listed = json.loads(invoke(project, "questions", "always", "--json"))["questions"]
+    assert [asked["question_id"] for asked in listed] == [always.question_id]
+    assert "was not answered with" in invoke(project, "questions", "revoke", question.question_id, code=1)
+    invoke(project, "questions", "revoke", always.question_id)
+    assert "No questions." in invoke(project, "questions", "always")
+    project.task("c", COPY)
+    work_once(project)
+    assert project.store.task("c").park_reason == always.question
+
+
+def test_a_late_answer_resumes_the_task(project: Project) -> None:
+    """The worker is stopped during the first wait, and the second one runs out. Each has one question."""
+    project.task("a", COPY, "run cp README second", "say Done.")
+    with worker_for(project, WAITING, []) as worker, ThreadPoolExecutor(1) as pool:
+        running = pool.submit(worker.run)
+        try:
+            question = open_question(project)
+            assert project.store.task("a").state == "leased"
+        finally:
+            worker.stop()
+        running.result(120)
+    assert (project.store.task("a").state, project.running()) == ("waiting", [])
+    assert open_question(project).question_id == question.question_id
+    project.store.answer(question.question_id, "allow")
+
+    work_once(project, wait_seconds=0.01)
+    project.store.answer(open_question(project).question_id, "refuse")
+    work_once(project)
+    assert project.outputs("a")[0]["files"] == ["copy"]
+    assert [asked.park for asked in project.store.questions("a").questions] == [1, 2]
+    assert project.store.verify().findings == []
+
+
+def test_an_answer_is_not_used_after_the_lease_has_ended(project: Project, tmp_path: Path) -> None:
+    """Another worker's agent continues with the question that is still open."""
+    runs = tmp_path / "runs"
+    project.task("a", f"run echo $TESSERA_FENCING_TOKEN >> {runs}")
+    with worker_for(project, WAITING, []) as worker, ThreadPoolExecutor(1) as pool:
+        running = pool.submit(worker.run, once=True)
+        try:
+            question = open_question(project)
+            project.store.release("a", project.store.task("a").fencing_token)
+            project.store.answer(question.question_id, "allow")
+            running.result(120)
+        finally:
+            worker.stop(at_once=True)
+    assert not runs.exists()
+
+    work_once(project)
+    assert runs.read_text() == f"{project.store.task('a').fencing_token}\n"
+
+
+def test_an_unknown_protocol_version_is_refused(project: Project) -> None:
+    project.env["SCRIPTED_PROTOCOL"] = "2"
+    project.task("a")
+    output = invoke(project, "work", "fixes", "--worker", "w", "--agent", AGENT, "--once", code=1)
+    assert "uses version 2 of the Agent Client Protocol" in output
+    assert project.store.task("a").failures == 0
