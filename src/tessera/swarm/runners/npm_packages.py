@@ -59,6 +59,8 @@ def _install_once(command: Sequence[str], name: str, env: Mapping[str, str], say
     """
     data = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share")
     directory = data / "tessera" / "adapters" / name
+    if directory.exists():  # the lock may belong to another user
+        return directory
     directory.parent.mkdir(parents=True, exist_ok=True)
     with locked(directory.parent / ".lock") as lock:
         if directory.exists():
