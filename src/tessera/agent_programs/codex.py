@@ -52,9 +52,11 @@ CODEX: Final = AgentProgram(
         copied=("config.toml",),
         linked=(
             *("*.config.toml", "*.md", "hooks.json", "agents", "hooks", "prompts", "rules/*", "skills/*"),
-            *("plugins", ".tmp/plugins*", ".tmp/*marketplaces", "packages/standalone"),
+            *("plugins", ".tmp/plugins", ".tmp/plugins.sha", ".tmp/*marketplaces", "packages/standalone"),
         ),
         logins=("auth.json",),
+        # If it can open this lock, it downloads its catalogue of plugins for every task.
+        placeholders={".tmp/plugins.sync.lock/.keep": ""},
     ),
     providers=_providers,
     tested_version="0.177.3",

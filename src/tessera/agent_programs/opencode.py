@@ -11,6 +11,11 @@ from tessera.agent_programs.record import AgentProgram, Directory, Provider, Set
 INLINE_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"  # a variable that overrides the configuration files
 SETTINGS_FILE: Final = "OPENCODE_CONFIG"  # a variable that names one more of them
 _REFERENCE: Final = r"\{env:(\w+)\}"
+# Without these it installs its plugin SDK from npm for every task, and waits for that.
+_INSTALLED: Final = {
+    "node_modules/.keep": "",
+    "package-lock.json": '{"packages": {"": {"dependencies": {"@opencode-ai/plugin": "*"}}}}',
+}
 _ZEN: Final = Provider(("OPENCODE_API_KEY",), ("https://opencode.ai",))
 _BUILT_IN: Final = {
     "amazon-bedrock": Provider(
@@ -57,7 +62,9 @@ def _providers(settings: Settings, environ: Mapping[str, str], model: str | None
 
 OPENCODE: Final = AgentProgram(
     name="opencode",
-    config=Directory(".config/opencode", "XDG_CONFIG_HOME", "opencode", linked=("*",)),
+    config=Directory(
+        ".config/opencode", "XDG_CONFIG_HOME", "opencode", linked=("*",), placeholders=_INSTALLED
+    ),
     providers=_providers,
     tested_version="1.19.5",
     other_directories=(

@@ -38,6 +38,7 @@ class Directory(NamedTuple):
     copied: tuple[str, ...] = ()  # files that the program rewrites
     linked: tuple[str, ...] = ()  # globs for files and directories that it only needs to read
     logins: tuple[str, ...] = ()  # JSON files with OAuth tokens, which it refreshes
+    placeholders: Mapping[str, str] = {}  # files to create, unless one of the user's is linked in their place
 
     def path(self, environ: Mapping[str, str]) -> Path:
         """Return the user's directory in the given environment."""
