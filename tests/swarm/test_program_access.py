@@ -13,6 +13,7 @@ from tessera.swarm.runners import program_state
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace.workspaces import Workspaces
+from tests.swarm.in_process import draining
 from tests.system.agents.waiting import until
 
 KEYS = (
@@ -169,3 +170,14 @@ def test_a_refreshed_login_reaches_the_user_and_other_agents(workspaces, home):
         refreshing.write_text(login("last"))
     assert token_in(users) == "last"
     assert not refreshing.exists()
+
+
+def test_a_plain_command_that_runs_a_known_program_gets_its_key_and_login(project, home, monkeypatch):
+    write(home / ".codex/auth.json", '{"tokens": {"access_token": "the-login"}}')
+    write(home / "bin/codex", "#!/bin/sh\necho $OPENAI_API_KEY $(cat $CODEX_HOME/auth.json)").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{home}/bin:{os.environ['PATH']}")
+    monkeypatch.setenv("OPENAI_API_KEY", "the-key")
+    project.task("a", "Reply.")
+    with draining(project, config.Agents(command="codex exec"), sandbox=config.Sandbox()):
+        pass
+    assert project.outputs("a")[0]["answer"] == 'the-key { "tokens": { "access_token": "the-login" } }'

@@ -54,7 +54,8 @@ class SandboxLauncher(Launcher):
 
     def create_home(self) -> Path:
         """Create the home directory before the first command does, and return it."""
-        self._policy(self.environment(), [])
+        if not self.home.exists():
+            self._policy(self.environment(), [])
         return self.home
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
