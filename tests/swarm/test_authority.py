@@ -163,9 +163,9 @@ def test_a_command_in_a_sandbox_reaches_only_its_task(project: Project) -> None:
 def test_only_a_persons_answer_approves_a_request(project: Project) -> None:
     """An earlier release's `decided` entries count only as far as the task's questions confirm them."""
     store, marker = project.store, project.path.with_name("marker")
-    project.task("a", "run touch asked", f"run touch {marker}", "say Done.")
-    with worker_for(project, Agents(AGENT), []) as worker:
-        park_for_approval(project, Request("execute", "touch asked"))
+    project.task("a", "run cp README asked", f"run touch {marker}", "say Done.")
+    with worker_for(project, Agents(AGENT, answer_wait_seconds=0), []) as worker:
+        park_for_approval(project, Request("execute", "cp README asked"))
         invoke(project, "resume", "a", '"allow"')
         lease = store.claim("fixes", "w")
         place = {
@@ -174,7 +174,7 @@ def test_only_a_persons_answer_approves_a_request(project: Project) -> None:
             "base": project.git("rev-parse", "main").strip(),
         }
         saved = {"program": "p", "session": "", "worktree": place, "failures": 0, "parks": 1}
-        decided = {"execute touch asked": "allow", f"execute touch {marker}": "allow"}
+        decided = {"execute cp README asked": "allow", f"execute touch {marker}": "allow"}
         store.heartbeat("a", lease.fencing_token, checkpoint={**saved, "decided": decided})
         store.release("a", lease.fencing_token)
         worker.run_once()

@@ -162,7 +162,6 @@ class AcpHandler(TaskHandler):
         is_resumed = await conversation.open(
             Path(saved.worktree.path),
             tools.command,
-            {},
             saved.session or None,
             session_cost.usd,
             usd_max=usd_max,

@@ -14,7 +14,6 @@ from acp.schema import (
     AllowedOutcome,
     ClientCapabilities,
     DeniedOutcome,
-    EnvVariable,
     Implementation,
     McpServerStdio,
     RequestPermissionResponse,
@@ -120,7 +119,6 @@ class Conversation:
         self,
         directory: Path,
         tools: Sequence[str],
-        tools_env: Mapping[str, str],
         session_id: str | None,
         session_usd: float,
         *,
@@ -131,7 +129,6 @@ class Conversation:
         Args:
             directory: The agent's working directory.
             tools: The command of the MCP server that provides Tessera's tools.
-            tools_env: The environment of that server.
             session_id: The session to resume, or None.
             session_usd: The cost of that session so far.
             usd_max: The most that the turn may cost. Claude Code enforces this itself, because it reports
@@ -145,7 +142,7 @@ class Conversation:
             name=TOOL_SERVER,
             command=tools[0],
             args=list(tools[1:]),
-            env=[EnvVariable(name=name, value=value) for name, value in tools_env.items()],
+            env=[],
         )
         if session_id and (self._can_resume or self._can_load):
             resume = self._connection.resume_session if self._can_resume else self._connection.load_session
