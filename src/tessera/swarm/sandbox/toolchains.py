@@ -15,7 +15,7 @@ import tessera
 
 SYSTEM: Final = (
     *("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/etc", "/opt", "/sys"),
-    *("/nix", "/gnu", "/snap", "/home/linuxbrew/.linuxbrew", "/run/current-system"),
+    *("/nix", "/gnu", "/snap", "/run/current-system"),
     *("/var/lib/gems", "/var/cache/fontconfig", "/etc/resolv.conf"),  # the last is often a link into /run
 )
 # Version managers and user-level installations, relative to the home directory.
@@ -41,6 +41,7 @@ IN_HOME: Final = (
 LOCATIONS: Final = (
     *("PYENV_ROOT", "RBENV_ROOT", "NVM_DIR", "VOLTA_HOME", "ASDF_DIR", "ASDF_DATA_DIR", "MISE_DATA_DIR"),
     *("RUSTUP_HOME", "GOROOT", "JAVA_HOME", "DOTNET_ROOT", "VIRTUAL_ENV", "CONDA_PREFIX"),
+    "HOMEBREW_PREFIX",
     *("PLAYWRIGHT_BROWSERS_PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "NIX_SSL_CERT_FILE", "CURL_CA_BUNDLE"),
     *("REQUESTS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "GIT_SSL_CAINFO", "PIP_CERT"),
 )
