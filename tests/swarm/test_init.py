@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from tessera.cli.main import main
 from tessera.swarm import config
 from tessera.swarm.runners.permissions import Request, Rules
+from tessera.swarm.sandbox.landlock import Landlock
 from tests.swarm.project import IDENTITY
 
 PYTEST = ".venv/bin/python -m pytest -q"
@@ -246,7 +247,7 @@ def test_detection(
 ) -> None:
     """The setup and the check suit the project, and agents may run the check."""
     repository.commit(files)
-    output = repository.init()
+    output = repository.init("--no-sandbox")
     swarm = repository.swarm
     assert (swarm.workspace.setup, swarm.landing.check) == (setup, check)
     assert swarm.landing.preflight == ("require" if check else "warn")
@@ -264,8 +265,9 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
     repository.git("config", "branch.main.merge", "refs/heads/main")
     repository.git("config", "commit.gpgsign", "true")
 
-    assert "detected: uv (pyproject.toml), Cargo (Cargo.toml)" in repository.init()
+    assert "detected: uv (pyproject.toml), Cargo (Cargo.toml)" in repository.init("--no-sandbox")
     swarm = repository.swarm
+    assert swarm.sandbox == config.Sandbox(enabled=False)
     assert swarm.workspace.env == {
         "PATH": "${TESSERA_WORKTREE}/.venv/bin:${PATH}",
         "VIRTUAL_ENV": "${TESSERA_WORKTREE}/.venv",
@@ -289,12 +291,40 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
         "uv run pytest -x",
         ".venv/bin/python -m pytest a",
         "cargo test a",
+        "git commit -m Fix",
     ):
         assert rules.allow(Request("execute", command), "/"), command
     for command in ("pytest-watch", "uv run rm", "cargo publish", "python3 -m pip install a"):
         assert not rules.allow(Request("execute", command), "/"), command
     assert repository.git("status", "--porcelain", "--ignored") == "?? swarm.toml\n"
     assert not (tmp_path / "state").exists()
+
+
+def test_the_sandbox_is_on_where_it_works(
+    repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Downloads are shared, and registry settings are mentioned but stay hidden. Elsewhere, agents ask."""
+    repository.commit({**UV, "package.json": package()})
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / ".npmrc").write_text("token")
+    output = repository.init()
+    assert "sandbox:  on (bubblewrap), with an open network" in output
+    assert "the sandbox hides ~/.npmrc." in output
+    swarm = repository.swarm
+    assert (swarm.sandbox, swarm.agents[0].allow) == (config.Sandbox(), ())
+    assert swarm.workspace.caches == {"downloads": ""}
+    assert swarm.workspace.env["UV_CACHE_DIR"] == "${TESSERA_CACHE_DOWNLOADS}/uv"
+    assert swarm.workspace.env["npm_config_cache"] == "${TESSERA_CACHE_DOWNLOADS}/npm"
+    assert '\n# read = ["~/.npmrc"] ' in (repository.path / config.FILE).read_text()
+
+    (repository.path / config.FILE).unlink()
+    _install_only(tmp_path, monkeypatch, git=None)
+    monkeypatch.setattr(Landlock, "problem", lambda _: "it needs a newer kernel")
+    assert "the sandbox is not available" in repository.init("--sandbox", code=1)
+    assert "bubblewrap: it is not installed (for example: sudo apt-get" in repository.init()
+    swarm = repository.swarm
+    assert (swarm.sandbox, swarm.workspace.caches) == (config.Sandbox(enabled=False), {})
+    assert "execute pytest *" in swarm.agents[0].allow
 
 
 def test_ignored_settings_are_copied(repository: Repository) -> None:
@@ -313,7 +343,7 @@ def test_options_override_detection(repository: Repository) -> None:
     repository.git("remote", "add", "origin", "../origin")
     check = 'test "a && rm -r b" = \U0001f600\\'
     options = ["--agent", "codex", "--model", "codex=small", "--count", "3", "--live", "--setup", "make deps"]
-    repository.init(*options, "--check", check, "--into", "agents", "--push", "origin")
+    repository.init(*options, "--check", check, "--into", "agents", "--push", "origin", "--no-sandbox")
     swarm = repository.swarm
     blocks = [(block.program, block.model, block.count, block.live) for block in swarm.agents]
     assert blocks == [("sh", None, 3, True), ("codex", "small", 3, True)]
@@ -336,7 +366,8 @@ def test_warnings(repository: Repository, tmp_path: Path, monkeypatch: pytest.Mo
     assert "no agent program found: install one of claude" in repository.init(agent=None, code=1)
 
     _install_only(tmp_path, monkeypatch, git=None, codex="true")
-    warnings = [line for line in repository.init(agent=None).splitlines() if line.startswith("warning: ")]
+    output = repository.init("--no-sandbox", agent=None)
+    warnings = [line for line in output.splitlines() if line.startswith("warning: ")]
     assert warnings[:2] == [
         "warning: go is not installed, or not in the PATH",
         "warning: go.mod is not committed, so agents will not see it: commit it first",

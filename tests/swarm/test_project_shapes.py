@@ -109,6 +109,15 @@ def test_from_init_to_landing(project: Project, tmp_path: Path, shape: Shape) ->
     start, installed = project.git("rev-parse", "main"), _ignored_files(project)
 
     assert "warning" not in invoke(project, "init", "--agent", AGENT)
+    # The scripted agent is not a known program, so the sandbox must be told what it needs.
+    settings = project.path / "swarm.toml"
+    needs = {
+        "read": [str(Path(__file__).with_name("scripted_agent.py"))],
+        "write": [project.env["SCRIPTED_SESSIONS"]],
+        "env": ["SCRIPTED_*", "npm_config_update_notifier"],
+    }
+    lines = "".join(f"{name} = {json.dumps(value)}\n" for name, value in needs.items())
+    settings.write_text(settings.read_text().replace("enabled = true\n", f"enabled = true\n{lines}"))
     project.store.define_queue("tasks", max_attempts=1)
     renamed = shape.files[shape.library].replace("one", "uno")
     steps = f"write {shape.library} {renamed}", f"fix write {shape.library} {shape.fixed}"
@@ -126,6 +135,7 @@ def test_from_init_to_landing(project: Project, tmp_path: Path, shape: Shape) ->
     assert _ignored_files(project) == installed
     assert list(project.path.glob(f"**/{shape.test_file}")) == [project.path / shape.test_file]
     assert not shared_build.exists()
+    assert "sandbox: bubblewrap" in output
 
 
 def _ignored_files(project: Project) -> dict[str, int]:

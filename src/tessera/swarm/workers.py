@@ -14,7 +14,6 @@ from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.command import ShellCommandHandler
 from tessera.swarm.runners.handler import Settings
-from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import leftovers
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -58,16 +57,16 @@ def agent_worker(
         breaker: Stops the worker if a plain command repeatedly fails to start.
 
     Raises:
-        InvalidRequest: The repository, the base branch or the agent program is unusable.
+        InvalidRequest: The repository, the base branch, the sandbox or the agent program is unusable.
     """
     agents, runtime = spec.agents, real_runtime()
     assert agents is not None
     repository = Repository(Path(spec.repository), spec.landing, say)
     repository.checkout.commit_of(repository.target)
+    workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
     for queue in spec.queues if spec.lands else ():
         landing_tasks.define_queue_for(store, queue)
     leftovers.end_orphans(repository)
-    workspaces = Workspaces(repository, spec.workspace, say, Sandbox.open(spec.sandbox, say))
     limits = AgentLimits(store, spec, say, runtime)
     settings = Settings(spec, repository, workspaces, limits, store_env, say, runtime)
     worker = Worker(

@@ -481,7 +481,12 @@ swarm_config = click.option(
     "--config",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False),
-    help="Use [workspace] and [landing] of this swarm.toml.",
+    help="Use [workspace], [landing] and [sandbox] of this swarm.toml.",
+)
+sandbox = click.option(
+    "--sandbox/--no-sandbox",
+    default=None,
+    help="Confine the commands in worktrees.  [default: as in --config, or as last used]",
 )
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."

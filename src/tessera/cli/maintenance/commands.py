@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
 import click
@@ -148,14 +149,22 @@ def new_epoch(url: str, emit: Any, yes: bool) -> None:
 def doctor(url: str, emit: Any) -> None:
     """Diagnose problems with the store and suggest fixes.
 
-    Checks the database file, disk space, locks, the clock and overdue work. Changes nothing. Exits 1 if a
-    problem needs action.
+    Checks the database file, disk space, locks, the clock and overdue work. In a repository with a
+    `swarm.toml`, also states what the sandbox enforces. Changes nothing. Exits 1 if a problem needs action.
 
     \b
     Example:
       tessera doctor
     """
-    diagnosis = tessera.doctor(url)
+    diagnosis, here = tessera.doctor(url), Path.cwd()
+    if any((directory / "swarm.toml").exists() for directory in (here, *here.parents)):
+        from msgspec.structs import replace
+
+        from tessera.cli.maintenance import sandbox_advice
+
+        found = sandbox_advice.for_checkout(here)
+        ok = diagnosis.ok and all(advice.level != "act" for advice in found)
+        diagnosis = replace(diagnosis, ok=ok, advice=[*diagnosis.advice, *found])
     emit(diagnosis)
     if not diagnosis.ok:
         raise click.exceptions.Exit(1)

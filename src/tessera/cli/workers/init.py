@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from tessera.swarm.config import Swarm
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.init.detection import Detected
+    from tessera.swarm.init.sandbox import SandboxPlan
 
 
 @click.command()
@@ -46,6 +47,12 @@ if TYPE_CHECKING:
 @click.option("--check", metavar="COMMAND", help="Must pass before a branch lands.  [default: detected]")
 @click.option("--into", metavar="BRANCH", help="The branch that work lands in.  [default: the current one]")
 @click.option("--push", metavar="REMOTE", help="Follow this remote, and push each landing to it.")
+@click.option(
+    "--sandbox/--no-sandbox",
+    "use_sandbox",
+    default=None,
+    help="Confine agents, so that they need no approvals.  [default: on if this machine supports it]",
+)
 @click.option("--print", "print_only", is_flag=True, help="Print the file instead of writing it.")
 def init(
     agents: tuple[str, ...],
@@ -56,6 +63,7 @@ def init(
     check: str | None,
     into: str | None,
     push: str | None,
+    use_sandbox: bool | None,
     print_only: bool,
 ) -> None:
     """Create `swarm.toml`, which configures the agents that work on this repository.
@@ -71,7 +79,7 @@ def init(
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.remote import is_configured
-    from tessera.swarm.init import detection, template
+    from tessera.swarm.init import detection, sandbox, template
 
     checkout = Checkout(Path.cwd(), create_first_commit=not print_only)
     path = checkout.root / config.FILE
@@ -83,15 +91,18 @@ def init(
         is_configured(checkout, push)  # raises InvalidRequest for an unknown remote
     programs = _with_models(agents or _installed_programs(), models)
     detected = detection.detect(checkout)
-    text = template.render(template.Choices(programs, count, live, setup, check, into, push), detected)
+    plan = sandbox.plan(use_sandbox, detected.toolchains)
+    text = template.render(template.Choices(programs, count, live, setup, check, into, push), detected, plan)
     swarm = config.parse(text.encode(errors="surrogateescape"), path)
     if print_only:
         click.echo(text, nl=False)
     else:
         path.write_text(text, encoding="utf-8")
-        click.echo("\n".join([f"Created {path}", *_summary(swarm, detected)]))
+        click.echo("\n".join([f"Created {path}", *_summary(swarm, detected, plan)]))
     for warning in _warnings(checkout, swarm, detected):
         click.echo(f"warning: {warning}", err=True)
+    if note := _sandbox_note(plan):
+        click.echo(note, err=True)
     if not print_only:
         click.echo("Next: write one task per line in TASKS.txt, and run `tessera up TASKS.txt`")
 
@@ -121,16 +132,35 @@ def _with_models(programs: Sequence[str], models: Sequence[str]) -> dict[str, st
     return selected
 
 
-def _summary(swarm: Swarm, detected: Detected) -> Iterator[str]:
+def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan) -> Iterator[str]:
     """Yield one line for each important setting."""
     rows = {
         "detected": ", ".join(f"{tool.name} ({tool.manifest})" for tool in detected.toolchains),
         "agents": ", ".join(f"{block.count} x {block.runs}" for block in swarm.agents),
+        "sandbox": f"on ({plan.backend}), with an open network" if plan.backend else "off",
         "setup": swarm.workspace.setup,
         "copy": ", ".join(pattern.removeprefix("/") for pattern in swarm.workspace.copy),
         "check": swarm.landing.check,
     }
     return (f"  {name + ':':10}{value}" for name, value in rows.items() if value)
+
+
+def _sandbox_note(plan: SandboxPlan) -> str | None:
+    """Explain why the sandbox is off, or which of the user's settings it hides."""
+    if plan.problems:
+        return "\n".join(
+            [
+                "warning: the sandbox is not available, so agents will run with all of your permissions:",
+                *(f"  {problem}" for problem in plan.problems),
+                "Once one of these works, set `enabled = true` under [sandbox].",
+            ]
+        )
+    if plan.registry_files:
+        return (
+            f"note: the sandbox hides {', '.join(plan.registry_files)}. If you use a private registry or a"
+            " mirror, uncomment `read` under [sandbox]"
+        )
+    return None
 
 
 def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[str]:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     help="The git repository.",
 )
 @options.swarm_config
+@options.sandbox
 @click.option("--push", metavar="REMOTE", help="Land on this remote's branch, then update the local branch.")
 @click.option("--force", is_flag=True, help="Push even if you have rewritten the local branch.")
 @options.worker
@@ -41,6 +42,7 @@ def land(
     into: str | None,
     repository: Path,
     config: str | None,
+    sandbox: bool | None,
     push: str | None,
     force: bool,
     once: bool,
@@ -67,11 +69,9 @@ def land(
     from tessera.swarm.spec import WorkerSpec
 
     try:
-        workspace, landing = worker_spec.sections(config, check=check, into=into, push=push, force=force)
+        sections = worker_spec.sections(config, sandbox, check=check, into=into, push=push, force=force)
     except ValueError:
         raise click.UsageError("--force needs a remote: name the remote with --push") from None
-    spec = WorkerSpec(
-        worker, str(repository.absolute()), (queue,), workspace=workspace, landing=landing, poll_seconds=1
-    )
+    spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, **sections)
     runner = lander.create_worker(spec, store, warn, TerminalReporter(quiet), once=once, quiet=quiet)
     runner.run(once=once, drain=drain)

@@ -47,6 +47,7 @@ def up(url: str, key_file: str | None, tasks: Path | None, drain: bool, unit: bo
     from tessera.swarm import config, task_lists
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.repository import Repository
+    from tessera.swarm.sandbox.sandbox import Sandbox
     from tessera.swarm.supervisor import default_store, processes, units, validation
     from tessera.swarm.supervisor.advice import LINES_MAX, Advice
     from tessera.swarm.supervisor.progress import say
@@ -66,6 +67,7 @@ def up(url: str, key_file: str | None, tasks: Path | None, drain: bool, unit: bo
         text = units.systemd(checkout.root, programs, env) if unit else units.launchd(checkout.root, env)
         click.echo(text, nl=False)
         return
+    Sandbox.open(swarm.sandbox, say)  # fails before anything is installed or created
     validation.require_programs(swarm, say)
     advice = Advice(_store_flags(url, key_file))
     with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):

@@ -96,6 +96,7 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     help="Git repository for agents.",
 )
 @options.swarm_config
+@options.sandbox
 @click.option("--base", metavar="BRANCH", help="Base of agents' branches.  [default: current]")
 @click.option("--prompt", default="", metavar="TEXT", help="Text to put before each agent's task.")
 @click.option(
@@ -189,6 +190,8 @@ def work(
     env = store_environment(str(params["url"]), params["key_file"])
     breaker = None if keep_going or once else CircuitBreaker()
     if agents["agent"] is None and not agents["worktree"]:
+        if agents["sandbox"]:
+            raise click.UsageError("--sandbox confines a command to its worktree: add --worktree or --agent")
         runner = Worker(
             queues,
             store,

@@ -6,13 +6,13 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 import msgspec
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
-from tessera.swarm.config import ANSWER_WAIT_SECONDS, Agents, Budget, Landing, Workspace
+from tessera.swarm.config import ANSWER_WAIT_SECONDS, Agents, Budget, Landing, Sandbox, Workspace
 from tessera.swarm.spec import WorkerSpec
 
 
@@ -26,6 +26,7 @@ class AgentFlags:
     resume: Sequence[str]
     repository: Path
     config: str | None
+    sandbox: bool | None
     base: str | None
     prompt: str
     allow: Sequence[str]
@@ -75,7 +76,6 @@ def for_agents(
         resumes = tuple(msgspec.json.decode(text, type=Agents) for text in flags.resume)
     except msgspec.DecodeError as error:
         raise InvalidRequest(f'--resume takes JSON like {{"program": "codex"}}: {error}') from None
-    workspace, landing = sections(flags.config, into=flags.base)
     return WorkerSpec(
         name,
         str(flags.repository.absolute()),
@@ -85,21 +85,32 @@ def for_agents(
         resumes=resumes,
         lands=flags.land,
         budgets=_budgets(flags, queues),
-        workspace=workspace,
-        landing=landing,
         poll_seconds=poll_seconds,
+        **sections(flags.config, flags.sandbox, into=flags.base),
     )
 
 
-def sections(file: str | None, **landing_flags: str | bool | None) -> tuple[Workspace, Landing]:
-    """Return `[workspace]` and `[landing]` from a `swarm.toml`, or their defaults if there is no file.
+class Sections(TypedDict):
+    """The fields of a `WorkerSpec` that come from the sections of a `swarm.toml`."""
 
-    Flags that are set override the `[landing]` settings of the same name.
+    workspace: Workspace
+    landing: Landing
+    sandbox: Sandbox | None
+
+
+def sections(file: str | None, use_sandbox: bool | None, **landing_flags: str | bool | None) -> Sections:
+    """Return the sections of a `swarm.toml`, or their defaults if there is no file.
+
+    Flags that are set override `[sandbox] enabled`, and the `[landing]` settings of the same name.
     """
     swarm = None if file is None else config.read(Path(file))
     workspace, landing = (swarm.workspace, swarm.landing) if swarm else (Workspace(), Landing())
+    sandbox = swarm.sandbox if swarm else None
+    if use_sandbox is not None:
+        sandbox = msgspec.structs.replace(sandbox or Sandbox(), enabled=use_sandbox)
     overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}
-    return workspace, Landing(**msgspec.structs.asdict(landing) | overrides)
+    landing = Landing(**msgspec.structs.asdict(landing) | overrides)
+    return Sections(workspace=workspace, landing=landing, sandbox=sandbox)
 
 
 def _budgets(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:

@@ -23,6 +23,8 @@ def cargo(directory: Directory) -> Toolchain | None:
         test_commands=("cargo test", "cargo build", "cargo check"),
         # Cargo compares modification times, so a shared directory could supply another worktree's build.
         env={"CARGO_TARGET_DIR": f"{directory.in_worktree}/target"},
+        downloads={"CARGO_HOME": "cargo"},
+        registry_files=(".cargo/config.toml",),
     )
 
 
@@ -43,6 +45,8 @@ def go(directory: Directory) -> Toolchain | None:
         setup=() if "vendor/modules.txt" in directory.files else ("go mod download",),
         check=(shlex.join(["go", "test", *packages]),),
         test_commands=("go test", "go build", "go vet"),
+        downloads={"GOMODCACHE": "go-modules", "GOCACHE": "go-build"},
+        registry_files=(".config/go/env",),
     )
 
 

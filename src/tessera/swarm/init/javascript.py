@@ -65,6 +65,19 @@ _BUN: Final = _Manager(
     "bun run --cwd {path} test",
 )
 _MANAGERS: Final = (_PNPM, _YARN, _BUN, _NPM)  # npm is last, because its lock file is often there by mistake
+_COREPACK: Final = {"COREPACK_HOME": "corepack"}  # downloads the version that `packageManager` names
+_DOWNLOADS: Final = {
+    _NPM: {"npm_config_cache": "npm"},
+    _PNPM: {"npm_config_store_dir": "pnpm", "pnpm_config_store_dir": "pnpm", **_COREPACK},  # renamed in 11
+    _YARN: {"YARN_CACHE_FOLDER": "yarn", **_COREPACK},
+    _BERRY: {"YARN_GLOBAL_FOLDER": "yarn-berry", **_COREPACK},
+    _BUN: {"BUN_INSTALL_CACHE_DIR": "bun"},
+}
+_REGISTRY_FILES: Final = {
+    _YARN: (".npmrc", ".yarnrc"),
+    _BERRY: (".yarnrc.yml",),
+    _BUN: (".npmrc", ".bunfig.toml"),
+}
 
 
 def detect(directory: Directory) -> Toolchain | None:
@@ -87,6 +100,8 @@ def detect(directory: Directory) -> Toolchain | None:
         check=tuple(check),
         test_commands=(test, f"{run} test") if check else (),
         path=(f"{directory.in_worktree}/node_modules/.bin",),
+        downloads=_DOWNLOADS[manager],
+        registry_files=_REGISTRY_FILES.get(manager, (".npmrc",)),
     )
 
 

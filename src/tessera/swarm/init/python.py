@@ -14,6 +14,16 @@ from tessera.swarm.init.toolchain import Directory, Toolchain, table
 _PYPROJECT: Final = "pyproject.toml"
 _PYTHON: Final = ".venv/bin/python"
 _PIP: Final = f"{_PYTHON} -m pip install --quiet"
+_DOWNLOADS: Final = {
+    "uv": {"UV_CACHE_DIR": "uv"},
+    "Poetry": {"POETRY_CACHE_DIR": "poetry"},
+    "pip": {"PIP_CACHE_DIR": "pip"},
+}
+_REGISTRY_FILES: Final = {
+    "uv": (".config/uv/uv.toml",),
+    "Poetry": (".config/pypoetry/config.toml", ".config/pypoetry/auth.toml"),
+    "pip": (".config/pip/pip.conf", ".pip/pip.conf"),
+}
 _PYTEST: Final = re.compile(r"\bpytest\b")
 _TEST_FILE: Final = re.compile(r"(^|/)(test_[^/]*|[^/]*_test|tests)\.py$")
 _TEST_SET: Final = re.compile(r"tests?|testing")
@@ -40,6 +50,8 @@ def detect(directory: Directory) -> Toolchain | None:
         test_commands=_test_commands(runner, toolchain.program) if runner else (),
         path=(f"{venv}/bin",),
         env={"VIRTUAL_ENV": venv, **toolchain.env},  # replaces an environment that the user has activated
+        downloads=_DOWNLOADS[toolchain.name],
+        registry_files=_REGISTRY_FILES[toolchain.name],
     )
 
 

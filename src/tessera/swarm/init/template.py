@@ -11,15 +11,18 @@ from msgspec import Struct
 
 from tessera.swarm.config import DEFAULT_QUEUE
 from tessera.swarm.init.detection import Detected
+from tessera.swarm.init.sandbox import SandboxPlan
 
 _WIDTH: Final = 100
 _COMMENT_COLUMN: Final = 28
 _HEADER: Final = """\
 # The agents that `tessera up` starts, and how their work lands.
 # program: claude, codex, opencode, gemini, or any command that speaks the Agent Client Protocol.
-# allow:   actions that need no approval, in addition to reading files and editing the worktree.
 # Other settings for agents: model, prompt, task_usd, live, queues, fallback.
 """
+_ALLOW: Final = "# Needs no approval, in addition to reading and editing the worktree."
+_COMMITS: Final = ("git add", "git commit")
+_CACHE: Final = "downloads"
 _BUDGET: Final = f"""\
 [budgets.{DEFAULT_QUEUE}]
 # day_usd = 50.0            # ask before spending more in one day
@@ -38,9 +41,9 @@ class Choices(Struct, frozen=True):
     push: str | None = None
 
 
-def render(choices: Choices, detected: Detected) -> str:
+def render(choices: Choices, detected: Detected, sandbox: SandboxPlan) -> str:
     """Return the contents of `swarm.toml`."""
-    allow = _allow_rules(choices.check or detected.check, detected.test_commands)
+    allow = None if sandbox.backend else _allow_rules(choices.check or detected.check, detected.test_commands)
     agents = [
         _section(
             "[[agents]]",
@@ -48,12 +51,47 @@ def render(choices: Choices, detected: Detected) -> str:
             _setting("model", model),
             _setting("count", choices.count),
             _setting("live", choices.live or None),
+            _ALLOW if allow else None,
             _setting("allow", allow),
         )
         for program, model in choices.programs.items()
     ]
-    workspace = _workspace(choices, detected)
-    return "\n".join([_HEADER, *agents, workspace, _landing(choices, detected), _BUDGET])
+    workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.backend else "")
+    return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, _landing(choices, detected), _BUDGET])
+
+
+def _sandbox(plan: SandboxPlan) -> str:
+    if plan.backend is None:
+        why = "it was not available where this file was created" if plan.problems else "agents ask instead"
+        return _section(
+            "[sandbox]",
+            "# Confines agents, setup, hooks and the check to their worktree.",
+            _setting("enabled", False, why),
+        )
+    read = "your registry settings, with any credentials" if plan.registry_files else "more paths to read"
+    return _section(
+        "[sandbox]",
+        "# Confines agents, setup, hooks and the check to their worktree, so agents need no approvals.",
+        _setting("enabled", True),
+        _setting("network", "open", 'or "none", or a list such as ["pypi.org", "localhost:5432"]'),
+        _setting("read", None, read, example=plan.registry_files or ["~/data"]),
+        _setting("write", None, "more paths to write", example=["~/output"]),
+        _setting("env", None, "more variables to pass in", example=["DATABASE_URL"]),
+    )
+
+
+def _download_caches(detected: Detected) -> str:
+    """Return the `[workspace]` settings that keep downloads out of each sandbox's private home directory."""
+    names = {name: path for toolchain in detected.toolchains for name, path in toolchain.downloads.items()}
+    if not names:
+        return ""
+    return _section(
+        "# Each sandbox has its own home directory, so downloads are shared here.",
+        _setting(f"caches.{_CACHE}", ""),
+        *(_setting(f"env.{name}", f"${{TESSERA_CACHE_{_CACHE.upper()}}}/{names[name]}") for name in names),
+        # uv warns if it cannot create hard links to its cache, which is another mount in a sandbox.
+        _setting("env.UV_LINK_MODE", "copy" if "UV_CACHE_DIR" in names else None),
+    )
 
 
 def _workspace(choices: Choices, detected: Detected) -> str:
@@ -87,13 +125,13 @@ def _landing(choices: Choices, detected: Detected) -> str:
 
 
 def _allow_rules(check: str | None, test_commands: Sequence[str]) -> list[str]:
-    """Return rules that allow the check, its parts and the other test commands, also with arguments."""
+    """Return rules that allow the check, its parts, other test commands and commits, with arguments."""
     parts = [part.strip() for part in (check or "").split(" && ")]
     if any(re.search(r"""[;&|<>`$'"()\n]""", part) for part in parts):
         parts = []  # splitting at `&&` is only safe for plain commands
-    commands = list(dict.fromkeys(filter(None, [*parts, *test_commands])))
+    commands = list(dict.fromkeys(filter(None, [*parts, *test_commands, *_COMMITS])))
     needed = [name for name in commands if not any(name.startswith(f"{other} ") for other in commands)]
-    patterns = [pattern for name in needed for pattern in (name, re.sub(r"[*?[]", r"[\g<0>]", name) + " *")]
+    patterns = [re.sub(r"[*?[]", r"[\g<0>]", name) + " *" for name in needed]
     return [f"execute {pattern}" for pattern in [*([check] if check and len(parts) != 1 else []), *patterns]]
 
 

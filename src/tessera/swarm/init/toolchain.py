@@ -25,6 +25,8 @@ class Toolchain(Struct, frozen=True):
     test_commands: tuple[str, ...] = ()  # other common ways to run tests, which agents may use
     path: tuple[str, ...] = ()  # directories to put at the front of PATH
     env: dict[str, str] = {}
+    downloads: dict[str, str] = {}  # the variables that move its caches, each with a name for the directory
+    registry_files: tuple[str, ...] = ()  # in the home directory; they may name private registries
 
 
 @dataclass(frozen=True)

@@ -12,8 +12,11 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import submodules
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
+from tessera.swarm.sandbox import choice
+from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
 from tessera.triage.causes import cause_of
 from tessera.worker import Failed
@@ -28,6 +31,7 @@ class CheckFailure:
     output: str
     code: int | None = None  # None if setup failed or the check timed out
     in_setup: bool = False
+    in_sandbox: bool = False
 
     @property
     def cannot_run(self) -> bool:
@@ -45,7 +49,8 @@ class CheckFailure:
     def describe(self, where: str) -> str:
         """Return the failure as text. `where` names what was checked, such as "the merged state"."""
         ending = "" if self.code is None else f"\n(exit code {self.code})"
-        return f"{self.headline} on {where}:\n\n{self.output}{ending}"
+        hint = f"\n{choice.HINT}" if self.in_sandbox else ""
+        return f"{self.headline} on {where}:\n\n{self.output}{ending}{hint}"
 
 
 class Checker:
@@ -73,10 +78,15 @@ class Checker:
 
         Raises:
             Stopped: `should_stop` returned True.
-            Blocked: The worktree cannot be created.
+            Blocked: The worktree cannot be created, or the sandbox is not available.
             Failed: The check was killed, which indicates nothing about the commit.
         """
         settings = self._repository.landing
+        try:
+            self._workspaces.adopt_sandbox()
+        except SandboxUnavailable as error:
+            raise Blocked(Kind.SETUP, str(error)) from error
+        in_sandbox = self._workspaces.sandbox is not None
         with self.worktree(commit) as worktree:
             try:
                 submodules.check_out(worktree, commit)
@@ -93,15 +103,18 @@ class Checker:
                 self._workspaces.release(worktree)
         if result.timed_out:
             headline = f"`{settings.check}` does not finish within {settings.timeout_seconds:g} seconds"
-            return CheckFailure(headline, result.output)
+            return CheckFailure(headline, result.output, in_sandbox=in_sandbox)
         if result.code in (-SIGKILL, 128 + SIGKILL):  # a shell reports the signal as the second code
             raise Failed(f"`{settings.check}` was killed, perhaps because the machine ran out of memory")
-        return CheckFailure(f"`{settings.check}` fails", result.output, result.code) if result.code else None
+        failed = CheckFailure(f"`{settings.check}` fails", result.output, result.code, in_sandbox=in_sandbox)
+        return failed if result.code else None
 
     def _reset(self, commit: str) -> Worktree:
         worktrees = self._repository.worktrees
         if (worktree := worktrees.find(CHECK_WORKTREE)) is not None:
             self._workspaces.release(worktree)  # the last check may have been killed
+            for name in ("home", "tmp"):  # in a sandbox, an earlier branch could write anything there
+                remove_tree(worktree.private / name)
             with suppress(GitError):
                 worktree.repair_link()
                 worktree.reset(commit)

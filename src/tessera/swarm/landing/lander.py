@@ -16,7 +16,6 @@ from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Pipeline
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
-from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Worker
@@ -40,9 +39,7 @@ def create_worker(
     repository.create_target()
     batch_size = 1 if once else spec.landing.batch
     turns = Turns(spec, store, runtime, batch_size)
-    checker = Checker(
-        repository, Workspaces(repository, spec.workspace, say, Sandbox.open(spec.sandbox, say))
-    )
+    checker = Checker(repository, Workspaces.open(repository, spec.workspace, spec.sandbox, say))
     destination = destinations.for_repository(repository, say)
     target = MergeQueue(repository, checker, destination, turns, say, runtime)
     pipeline = Pipeline(repository, [FetchWork(repository, destination)], target, say, quiet=quiet)

@@ -142,9 +142,9 @@ class AcpHandler(TaskHandler):
             raise Failed("the agent seems stuck: it has done nothing for the length of a whole lease")
         if turn is None:
             return None
+        if usage.limit is not None and usage.has_stopped_at_limit:
+            raise ProgramError(usage.limit.message, usage.limit)
         if turn.stop_reason != "end_turn":
-            if usage.limit is not None:
-                raise ProgramError(usage.limit.message, usage.limit)
             raise Failed(f"the agent stopped ({turn.stop_reason}): {turn.answer}")
         return turn.answer
 

@@ -56,6 +56,7 @@ class TurnUsage:
         run: The model, and the usage of the turn so far.
         updated: Set whenever `run` may have changed.
         limit: The usage limit that the program has reported reaching, if any.
+        has_stopped_at_limit: True if `limit` has cut the turn short, whatever its stop reason.
     """
 
     def __init__(self, program: Program, over_budget: Callable[[AgentRun], Request | None]) -> None:
@@ -67,6 +68,7 @@ class TurnUsage:
         self.run = AgentRun("", program.model or program.name)
         self._ended = self.run.usage  # of the prompts that have ended; a refusal can lead to another
         self.updated = asyncio.Event()
+        self.has_stopped_at_limit = False
         self.limit: LimitSignal | None = None
 
     async def begin(self, session_id: str, session_usd: float) -> None:
@@ -108,6 +110,7 @@ class TurnUsage:
             self._count_request(request)
         elif stop := _parse(meta.get("_tessera/limit"), _OpencodeLimit):
             self.limit = LimitSignal(stop.resets_at, stop.message[:MESSAGE_CHARS_MAX])
+            self.has_stopped_at_limit = True
         elif state := _parse(meta.get("_claude/rateLimit"), _ClaudeLimit):
             is_reached = state.status == "rejected" and not state.is_using_overage
             self.limit = LimitSignal(state.resets_at) if is_reached else None

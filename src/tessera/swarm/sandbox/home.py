@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from tessera.core import untrusted_files
 from tessera.swarm.git.state_directory import remove_tree
 
 # Codex runs commands in a login shell. There /etc/profile resets PATH, and the user's profile is not read.
@@ -37,3 +39,14 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
     with suppress(OSError):  # another thread was faster
         partial.rename(private)
     remove_tree(partial)
+
+
+def add_links(private: Path, real: Path, visible: Iterable[Path]) -> None:
+    """Link the paths that have become visible since `create`, unless something is in their place."""
+    for path in visible:
+        if real in path.parents and path.exists():
+            with (
+                suppress(OSError),
+                untrusted_files.parent_of(private, path.relative_to(real), create=True) as (directory, name),
+            ):
+                os.symlink(path, name, dir_fd=directory)

@@ -86,6 +86,7 @@ class SandboxLauncher(Launcher):
             for paths in (settings.read, settings.write)
         )
         home.create(self.home, real_home, filter(os.path.exists, [*tools, *read, *write]))
+        home.add_links(self.home, real_home, [*read, *write])
         temporary.mkdir(exist_ok=True)
         git_read, git_write = self.worktree.sandbox_paths()
         shared = caches.directories(self._repository.clone.state, self._settings.caches)

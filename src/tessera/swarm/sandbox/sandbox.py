@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +17,18 @@ from tessera.swarm.sandbox.landlock import Landlock
 from tessera.swarm.sandbox.wrapper import Wrapper
 
 BACKENDS: Final[tuple[type[Backend], ...]] = (Bubblewrap, Landlock)  # in order of preference
+TURN_OFF: Final = (
+    "To run agents with all of your own permissions instead, set `enabled = false` under [sandbox]."
+)
+
+
+class SandboxUnavailable(InvalidRequest):
+    """This machine cannot enforce the requested sandbox. `problems` has each backend's cause and cure."""
+
+    def __init__(self, problems: Sequence[str]) -> None:
+        lines = "".join(f"  {problem}\n" for problem in problems)
+        super().__init__(f"the sandbox is not available on this machine:\n{lines}{TURN_OFF}")
+        self.problems = tuple(problems)
 
 
 class Sandbox:
@@ -38,7 +50,7 @@ class Sandbox:
     def open(cls, settings: config.Sandbox | None, say: Callable[[str], object]) -> Sandbox | None:
         """Return the sandbox that the settings request, or None if they request none.
 
-        Raise `InvalidRequest` if this machine cannot enforce them.
+        Raise `SandboxUnavailable` if this machine cannot enforce them.
         """
         if settings is None or not settings.enabled:
             return None
@@ -48,11 +60,8 @@ class Sandbox:
                 backend = kind(settings, say)
                 if (problem := backend.problem()) is None:
                     return cls(backend)
-                problems.append(f"  {kind.name}: {problem}\n")
-        raise InvalidRequest(
-            f"the sandbox is not available on this machine:\n{''.join(problems)}"
-            "To run agents with all of your own permissions instead, set `enabled = false` under [sandbox]."
-        )
+                problems.append(f"{kind.name}: {problem}")
+        raise SandboxUnavailable(problems)
 
     def hide(self, paths: Iterable[Path]) -> None:
         """Keep files such as the store out of every sandbox, even if their directory is readable."""

@@ -138,7 +138,8 @@ class Preflight:
         repository, workspace = self._repository, self._workspaces.settings
         landing, target = repository.landing, repository.target
         record = repository.clone.state / _PASSED
-        inputs = msgspec.json.encode((commit, workspace, landing.check, landing.timeout_seconds))
+        sandbox = self._workspaces.sandbox_settings
+        inputs = msgspec.json.encode((commit, workspace, sandbox, landing.check, landing.timeout_seconds))
         digest = hashlib.sha256(inputs).hexdigest().encode()
         with suppress(OSError):
             if record.read_bytes() == digest:

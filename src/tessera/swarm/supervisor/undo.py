@@ -32,6 +32,7 @@ def clear(
     has_worktrees = False
     if state_directory.find(checkout) or any((control / name).exists() for name in ("worktrees", "landing")):
         repository = Repository(checkout.root)  # adopts the worktrees of earlier releases
+        # Each teardown runs in the sandbox that its worktree has recorded.
         _remove_worktrees(repository, Workspaces(repository, workspace, say))
         repository.clone.import_commit(head)
         leftovers.delete_merged(repository, head)

@@ -39,7 +39,7 @@ EnvironmentFile=-%h/.config/tessera/{name}.env
 ExecStart={command}
 Restart=on-failure
 RestartSec=5
-# `tessera up` stops its agents itself.
+# `tessera up` stops its agents itself. It also sandboxes them, which RestrictNamespaces would prevent.
 KillMode=mixed
 TimeoutStopSec={stop_seconds}
 

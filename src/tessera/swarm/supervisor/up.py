@@ -18,6 +18,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.sandbox import choice
 from tessera.swarm.supervisor import leftovers, other_clones, parts, summary, task_status, web_ui_key
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
@@ -56,7 +57,7 @@ class RunningSwarm:
         landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
         self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing)
         self._repository = repository
-        self._workspaces = Workspaces(repository, swarm.workspace, say)
+        self._workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, say)
         self._store = store
         self._advice = advice
         self._say = say
@@ -82,6 +83,10 @@ class RunningSwarm:
         With `drain`, also stop when there is nothing left to do. Return False if a task is left, or if a
         task failed in this run or is `listed` and has failed. Raise `InvalidRequest` if the preflight fails.
         """
+        if self._workspaces.sandbox is not None:
+            self._say(choice.summary(self._workspaces.sandbox))
+        elif self._swarm.sandbox is None:
+            self._say(choice.NOTICE)
         self._clean_up_after_all()  # an earlier swarm may have been killed
         if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
             self._say("stopped before any agent started")

@@ -13,14 +13,16 @@ from typing import Final
 import msgspec
 
 from tessera.core.atomic_write import atomic_write
+from tessera.swarm import config
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
+from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
-from tessera.swarm.sandbox.sandbox import Sandbox
+from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.swarm.workspace import agent_settings, caches, included_files, ports, strays
 from tessera.swarm.workspace.launcher import NO_VARIABLES, CommandResult, Launcher, never
 
@@ -41,6 +43,7 @@ class _Preparation(msgspec.Struct, frozen=True):
     env: dict[str, str]
     settings: str | None = None  # a digest of the settings; None until setup has succeeded
     servers: tuple[str, ...] = ()  # the identities of the processes that setup left running
+    sandbox: config.Sandbox | None = None  # in which setup ran
 
 
 class Workspaces:
@@ -59,6 +62,39 @@ class Workspaces:
         self.repository = repository
         self._say = say
         self._digest = hashlib.sha256(msgspec.json.encode(settings)).hexdigest()
+        self._follows_repository = False
+
+    @classmethod
+    def open(
+        cls,
+        repository: Repository,
+        settings: Workspace,
+        sandbox: config.Sandbox | None,
+        say: Callable[[str], object],
+    ) -> Workspaces:
+        """Use the requested sandbox or, if `sandbox` is None, the one that the repository last used.
+
+        Raise `SandboxUnavailable` if this machine cannot enforce it.
+        """
+        workspaces = cls(repository, settings, say, Sandbox.open(sandbox, say))
+        if sandbox is None:
+            workspaces._follows_repository = True
+            workspaces.adopt_sandbox()
+        else:
+            choice.remember(repository.clone.state, sandbox)
+        return workspaces
+
+    def adopt_sandbox(self) -> None:
+        """If no sandbox was specified, use one that another worker has turned on, as in `open`."""
+        if self._follows_repository and self.sandbox is None:
+            self.sandbox = Sandbox.open(choice.last_used(self.repository.clone.state), self._say)
+            if self.sandbox is not None:
+                self._say(choice.STAYS_ON)
+
+    @property
+    def sandbox_settings(self) -> config.Sandbox | None:
+        """The settings of the sandbox in which commands run, or None."""
+        return None if self.sandbox is None else self.sandbox.settings
 
     def launcher(self, worktree: Worktree, access: Access = NO_ACCESS) -> Launcher:
         """Return a launcher for a worktree's commands. In a sandbox, they also get `access`."""
@@ -116,7 +152,7 @@ class Workspaces:
 
     def _is_current(self, preparation: _Preparation) -> bool:
         """Return True if setup succeeded with the current settings, and what it started is still there."""
-        if preparation.settings != self._digest:
+        if (preparation.settings, preparation.sandbox) != (self._digest, self.sandbox_settings):
             return False
         if preparation.servers:  # they end with their owner, so those of another process are not reliable
             return preparation.owner == strays.owner() and all(map(strays.is_alive, preparation.servers))
@@ -125,7 +161,8 @@ class Workspaces:
 
     def _set_up(self, worktree: Worktree, env: Mapping[str, str], should_stop: Callable[[], bool]) -> None:
         settings, repository = self.settings, self.repository
-        record = _Preparation(strays.owner(), {name: env[name] for name in _RECORDED if name in env})
+        recorded = {name: env[name] for name in _RECORDED if name in env}
+        record = _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
         included_files.copy(repository.checkout, worktree, settings.copy)
         if worktree.name != CHECK_WORKTREE:
@@ -148,21 +185,36 @@ class Workspaces:
 
     def _tear_down(self, worktree: Worktree) -> None:
         """Run the teardown command and stop the servers, if setup has started since the last teardown."""
-        preparation, command = _read(worktree), self.settings.teardown
+        preparation = _read(worktree)
         if preparation is None:
             return
         _write(worktree, msgspec.structs.replace(preparation, settings=None))
         try:
-            if command is not None:
-                with worktree.generating():
-                    result = self.launcher(worktree).run(
-                        command, env=preparation.env, timeout=self.settings.timeout_seconds
-                    )
-                if not result.ok:
-                    self._say(self._failure("teardown", command, result))
+            if self.settings.teardown is not None:
+                self._run_teardown(worktree, self.settings.teardown, preparation)
         finally:
             strays.end_scope(worktree.path, strays.SERVERS, also=preparation.servers)
         (worktree.git_dir / _PREPARATION).unlink(missing_ok=True)
+
+    def _run_teardown(self, worktree: Worktree, command: str, preparation: _Preparation) -> None:
+        """Run the teardown command. If the worktree was sandboxed, run it in a sandbox or not at all."""
+        try:
+            sandbox = self.sandbox or Sandbox.open(preparation.sandbox, self._say)
+        except SandboxUnavailable as error:
+            cause = "; ".join(error.problems)
+            self._say(f"skipped the teardown of {worktree.name}, whose sandbox is not available ({cause})")
+            return
+        confined = Workspaces(self.repository, self.settings, self._say, sandbox)
+        try:
+            with worktree.generating():
+                result = confined.launcher(worktree).run(
+                    command, env=preparation.env, timeout=self.settings.timeout_seconds
+                )
+        finally:
+            if sandbox is not None and sandbox is not self.sandbox:
+                sandbox.backend.release(worktree.path)
+        if not result.ok:
+            self._say(confined._failure("teardown", command, result))
 
     def _failure(self, setting: str, command: str, result: CommandResult) -> str:
         """Describe the failure of the command in a setting."""
@@ -173,7 +225,8 @@ class Workspaces:
         else:
             cause = f"failed with exit code {result.code}"
         output = f":\n{result.output[-ERROR_CHARS_MAX:]}" if result.output else " and printed nothing"
-        return f"the {setting} command `{command}` {cause}{output}"
+        hint = "" if self.sandbox is None else f"\n{choice.HINT}"
+        return f"the {setting} command `{command}` {cause}{output}{hint}"
 
 
 def _read(worktree: Worktree) -> _Preparation | None:

@@ -1,0 +1,38 @@
+"""Decide whether a new `swarm.toml` turns the sandbox on, and find the registry settings that it hides."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from msgspec import Struct
+
+from tessera.swarm import config
+from tessera.swarm.init.toolchain import Toolchain
+from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
+
+
+class SandboxPlan(Struct, frozen=True):
+    """What `tessera init` writes and reports about the sandbox."""
+
+    backend: str | None = None  # None if the sandbox is off
+    problems: tuple[str, ...] = ()  # why no backend works on this machine
+    registry_files: tuple[str, ...] = ()  # the user's package manager settings, which may hold credentials
+
+
+def plan(wanted: bool | None, toolchains: Iterable[Toolchain]) -> SandboxPlan:
+    """Turn the sandbox on if it works, unless `wanted` is False.
+
+    Raise `SandboxUnavailable` if `wanted` is True and the sandbox does not work.
+    """
+    try:
+        sandbox = Sandbox.open(config.Sandbox(enabled=wanted is not False), lambda _: None)
+    except SandboxUnavailable as error:
+        if wanted:
+            raise
+        return SandboxPlan(problems=error.problems)
+    if sandbox is None:
+        return SandboxPlan()
+    names = dict.fromkeys(name for toolchain in toolchains for name in toolchain.registry_files)
+    files = tuple(f"~/{name}" for name in names if (Path.home() / name).is_file())
+    return SandboxPlan(sandbox.backend.name, registry_files=files)

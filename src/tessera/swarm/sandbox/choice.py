@@ -1,0 +1,54 @@
+"""Decide whether a repository's commands run in a sandbox, and tell the user.
+
+A sandboxed agent may have written anything into its branch. Once a repository has used a sandbox, it
+therefore stays on until the user turns it off, even for a command that is given no `[sandbox]` section.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core.atomic_write import atomic_write
+from tessera.swarm import config
+from tessera.swarm.sandbox.sandbox import Sandbox
+
+NOTICE: Final = (
+    f"agents run with all of your permissions: add a [sandbox] section to {config.FILE} to confine them,"
+    " or one with `enabled = false` to hide this notice"
+)
+STAYS_ON: Final = (
+    "the sandbox stays on, with the settings that this repository last used."
+    " To turn it off, set `enabled = false` under [sandbox]"
+)
+HINT: Final = (
+    "The command ran in a sandbox, with a private home directory and few environment variables."
+    f" If it needs more, extend `read`, `write`, `env` or `network` under [sandbox] in {config.FILE}."
+)
+_LAST_USED: Final = "sandbox.json"  # in the repository's state directory
+
+
+def remember(state: Path, settings: config.Sandbox) -> None:
+    """Record the settings that the user has chosen for the repository whose state directory is `state`."""
+    if not settings.enabled:
+        (state / _LAST_USED).unlink(missing_ok=True)
+    elif settings != last_used(state):
+        with atomic_write(state / _LAST_USED) as file:
+            file.write(msgspec.json.encode(settings))
+
+
+def last_used(state: Path) -> config.Sandbox | None:
+    """Return the settings that apply if none are given, or None if the sandbox is off."""
+    try:
+        return msgspec.json.decode((state / _LAST_USED).read_bytes(), type=config.Sandbox)
+    except FileNotFoundError:
+        return None
+    except msgspec.DecodeError:
+        return config.Sandbox()
+
+
+def summary(sandbox: Sandbox) -> str:
+    """Return the backend's name, and an indented line for each thing that it enforces."""
+    return "\n  ".join([f"sandbox: {sandbox.backend.name}", *sandbox.describe()])

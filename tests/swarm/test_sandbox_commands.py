@@ -1,0 +1,115 @@
+"""How `up`, `down`, `work`, `land` and `doctor` choose the sandbox, and what they report about it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tessera.swarm import config
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.check import Checker
+from tessera.swarm.sandbox import choice
+from tessera.swarm.sandbox.bubblewrap import Bubblewrap
+from tessera.swarm.workspace.workspaces import Workspaces
+from tests.swarm.cli_runner import InProcess
+from tests.swarm.project import Project
+
+COMMAND = {"command": "true"}
+BUBBLEWRAP = {"backend": "bubblewrap"}
+WORK = ("work", "fixes", "--worker", "w", "--once")
+LAND = ("land", "fixes", "--worker", "l", "--once")
+
+
+def break_sandbox(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Bubblewrap, "problem", lambda _: "it is not installed")
+
+
+def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess, tmp_path: Path) -> None:
+    """The preflight runs in the sandbox, and its failures name the settings that widen the sandbox."""
+    data = tmp_path / "data"
+    data.write_text("outside")
+
+    def report(**sections: object) -> str:
+        landing = {"check": f"cat {data} && exit 9", "preflight": "require"}
+        project.write_config(COMMAND, landing=landing, **sections)
+        return cli.run("up", "--drain", code=1)
+
+    output = report()
+    assert (output.count(choice.NOTICE), "outside" in output) == (1, True)
+    assert "add a [sandbox] section" in cli.run("doctor")
+    assert "sandbox" not in report(sandbox={"enabled": False}).replace(str(tmp_path), "")
+
+    output = report(sandbox=BUBBLEWRAP)
+    assert "sandbox: bubblewrap\n  Files: only the workspace" in output
+    assert f"No such file or directory\n(exit code 1)\n{choice.HINT}" in output
+    assert "Files: only the workspace" in cli.run("doctor")
+    assert f"exit code 1 and printed nothing\n{choice.HINT}" in report(
+        sandbox=BUBBLEWRAP, workspace={"setup": f"test -e {data}"}
+    )
+    assert "outside\n(exit code 9)" in report(sandbox={"read": [str(data)]})
+
+
+def test_an_unavailable_sandbox_stops_every_command(
+    project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    break_sandbox(monkeypatch)
+    project.write_config(COMMAND, sandbox=BUBBLEWRAP)
+    project.task("a")
+    file = ("--config", config.FILE)
+    for command in (("up",), ("doctor",), (*LAND, *file), (*WORK, *file, "--worktree", "--", "true")):
+        output = cli.run(*command, code=1)
+        assert "bubblewrap: it is not installed" in output
+        assert "set `enabled = false`" in output
+    assert project.store.task("a").attempts == 0
+    assert "add --worktree or --agent" in cli.run(*WORK, "--sandbox", "--", "true", code=2)
+
+
+def test_the_sandbox_stays_on_until_it_is_turned_off(
+    project: Project, cli: InProcess, tmp_path: Path
+) -> None:
+    """A lander without settings confines the check of a sandboxed agent's branch."""
+    marker = tmp_path / "marker"
+    touch = f"touch {marker}; echo $TESSERA_TASK_ID >> file"
+    for name, work, land in (("a", ["--sandbox"], []), ("b", [], ["--no-sandbox"])):
+        project.task(name)
+        cli.run(*WORK, *work, "--land", "--worktree", "--", "sh", "-c", touch)
+        assert not marker.exists()
+        output = cli.run(*LAND, *land, "--check", touch)
+        assert (choice.STAYS_ON in output, marker.exists()) == (not land, bool(land))
+    assert project.git("show", "main:file").split() == ["a", "b"]
+    assert choice.last_used(Repository(project.path).clone.state) is None
+
+
+@pytest.mark.parametrize("is_available", [True, False])
+def test_teardown_stays_in_the_sandbox_of_its_worktree(
+    project: Project, cli: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_available: bool
+) -> None:
+    """This holds even if `swarm.toml` has turned the sandbox off since."""
+    marker = tmp_path / "marker"
+    repository = Repository(project.path)
+    worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
+    Workspaces.open(repository, config.Workspace(), config.Sandbox(**BUBBLEWRAP), print).prepare(worktree)
+    teardown = f"touch {marker}; exit 7"
+    project.write_config(COMMAND, workspace={"teardown": teardown}, sandbox={"enabled": False})
+    if not is_available:
+        break_sandbox(monkeypatch)
+    output = cli.run("down", "--undo")
+    assert ("failed with exit code 7" if is_available else "skipped the teardown") in output
+    assert not marker.exists()
+    assert not worktree.path.exists()
+
+
+def test_private_homes_follow_the_settings(
+    project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A newly readable file appears in an existing home, and each check starts with a new home."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / ".npmrc").write_text("registry")
+    check = "test ! -e ~/old && test ! -e $TMPDIR/old && touch ~/old $TMPDIR/old"
+    repository = Repository(project.path, config.Landing(check=check))
+    worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
+    for read in ((), ("~/.npmrc",)):
+        workspaces = Workspaces.open(repository, config.Workspace(), config.Sandbox(read=read), print)
+        assert workspaces.launcher(worktree).run("cat ~/.npmrc", timeout=60).ok == bool(read)
+        assert Checker(repository, workspaces).run(repository.local_target()) is None
