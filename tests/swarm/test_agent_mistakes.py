@@ -112,7 +112,7 @@ def test_git_commands_in_a_worktree_do_not_reach_the_user(project: Project, swar
 
 @long_only
 def test_an_agents_identity_does_not_outlast_its_task(project: Project, swarm: Swarm) -> None:
-    """All worktrees share the private clone's config. Later agents also see the user's current branches."""
+    """Later agents commit as the user again, and see the user's current branches."""
     project.git("config", "user.name", "Ann")
     project.git("config", "user.email", "ann@example.org")
     project.env = {

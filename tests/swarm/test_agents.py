@@ -326,18 +326,6 @@ def test_dependencies_after_a_conflict(project: Project) -> None:
     assert f"this task needs:\n- {project.outputs('c')[0]['commit']}" in project.outputs("d")[0]["answer"]
 
 
-def test_git_stash_is_rejected(project: Project) -> None:
-    """The agent's changes stay in its worktree, the user's stash is intact, and `git pack-refs` works."""
-    (project.path / "README").write_text("Mine.\n")
-    project.git("stash")
-    project.task("stashes", "write README theirs", "run ! git stash 2> error", "run git pack-refs --all")
-    invoke(project, *WORK, "--once", "--allow", "execute")
-    (output,) = project.outputs("stashes")
-    assert "+theirs" in output["diff"]
-    assert "+Tessera refuses git stash" in output["diff"]
-    assert project.git("show", "stash:README") == "Mine."
-
-
 def test_a_stuck_agent_fails(project: Project) -> None:
     """The attempt fails if the agent does nothing for the whole of a second lease."""
     project.store.define_queue("fixes", lease_seconds=4, max_attempts=1)

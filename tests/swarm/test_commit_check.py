@@ -52,7 +52,6 @@ def test_hooks_work_together_with_husky(
             shell(INSTALL_HUSKY)
 
         assert "README is not in src" in shell("echo more >> README && git commit -am Outside", code=1)
-        assert "Tessera refuses git stash" in shell("! git stash")
         assert (
             shell("mkdir src && touch src/a && git add src && git -c a.b=c commit -qm Inside") == "linted\n"
         )

@@ -152,7 +152,7 @@ def test_hooks_in_an_ignored_hooks_path_run(project: Project, swarm: Swarm, inst
 
 @long_only
 def test_an_agent_cannot_turn_hooks_off(project: Project, swarm: Swarm) -> None:
-    """Agents do that to get past a rejection, and all worktrees share the private clone's config."""
+    """Agents do that to get past a rejection."""
     project.write(".git/hooks/pre-commit", REJECT_SECRETS, executable=True)
     swarm.task(
         "a", "git config core.hooksPath /dev/null; echo hunter2 > settings", "echo from-env > settings"

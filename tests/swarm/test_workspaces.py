@@ -130,7 +130,7 @@ def test_setup_runs_once_and_nothing_that_it_or_teardown_generates_is_committed(
     trees.workspaces.prepare(worktree)
     assert trees.logged() == ["setup db-t1"]
     assert not worktree.has_changes()
-    assert not any(b"hunter2" in file.read_bytes() for file in worktree.git_dir.glob("tessera-*"))
+    assert not any(b"hunter2" in file.read_bytes() for file in worktree.git_dir.rglob("*") if file.is_file())
     trees.run(worktree, "test -f deps/lib && touch work")
     trees.workspaces.release(worktree)
     assert trees.remove(worktree) == ["work"]
@@ -276,7 +276,7 @@ def test_env_is_expanded_and_git_cannot_reach_another_repository(
     monkeypatch.setenv("GIT_DIR", str(trees.project.path / ".git"))
     result = trees.workspaces.launcher(worktree).run(["tool"], env={"MODE": "extra"}, timeout=60)
     assert result.output == f"db:{ports_of(trees, worktree)[1]}/test $HOME$5 extra"
-    assert trees.run(worktree, "git rev-parse --absolute-git-dir") == str(worktree.git_dir)
+    assert trees.run(worktree, "git rev-parse --absolute-git-dir") == str(worktree.agent.path)
     trees.run(worktree, "git init -q ../.. && rm .git && ! git rev-parse")
 
 

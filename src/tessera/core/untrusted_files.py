@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from io import BufferedReader
 from pathlib import Path, PurePath
-from typing import BinaryIO, Final
+from typing import Final
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY
 
@@ -38,7 +40,7 @@ def parent_of(root: Path, relative: str | PurePath, *, create: bool = False) -> 
         os.close(descriptor)
 
 
-def open_file(root: Path, relative: str | PurePath) -> BinaryIO:
+def open_file(root: Path, relative: str | PurePath) -> BufferedReader:
     """Open a regular file for reading. Raise `OSError` if it is missing or is anything else."""
     with parent_of(root, relative) as (directory, name):
         descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
@@ -78,15 +80,51 @@ def link(root: Path, relative: str | PurePath, target: Path) -> None:
         _replace(directory, temporary, name)
 
 
-def remove(root: Path, relative: str | PurePath) -> None:
-    """Delete a file or link. Raise `OSError` on failure."""
-    with parent_of(root, relative) as (directory, name):
-        os.unlink(name, dir_fd=directory)
-
-
 def _replace(directory: int, temporary: str, name: str) -> None:
     try:
         os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
     except OSError:
         os.unlink(temporary, dir_fd=directory)
         raise
+
+
+def status(root: Path, relative: str | PurePath) -> os.stat_result | None:
+    """Return the status of a file, directory or link, or None if it is missing or behind a link."""
+    try:
+        with parent_of(root, relative) as (directory, name):
+            return os.lstat(name, dir_fd=directory)
+    except OSError:
+        return None
+
+
+def names(root: Path, relative: str | PurePath) -> list[str]:
+    """Return the names in a directory, or an empty list if it is missing or is anything else."""
+    try:
+        with parent_of(root, PurePath(relative, "any")) as (directory, _):
+            return os.listdir(directory)
+    except OSError:
+        return []
+
+
+def files(root: Path, relative: str) -> Iterator[str]:
+    """Yield the paths, relative to `root`, of the regular files at or below a path."""
+    pending = [relative]
+    while pending:
+        path = pending.pop()
+        if (found := status(root, path)) and stat.S_ISREG(found.st_mode):
+            yield path
+        else:
+            pending += (f"{path}/{name}" for name in names(root, path))
+
+
+def remove(root: Path, relative: str | PurePath) -> None:
+    """Delete a file, a link or a directory tree, if it exists. Raise `OSError` on failure."""
+    if found := status(root, relative):
+        with suppress(FileNotFoundError), parent_of(root, relative) as (directory, name):
+            (shutil.rmtree if stat.S_ISDIR(found.st_mode) else os.unlink)(name, dir_fd=directory)
+
+
+def move_into(root: Path, relative: str | PurePath, source: Path) -> None:
+    """Atomically replace a file or link with `source`, creating its directories."""
+    with parent_of(root, relative, create=True) as (directory, name):
+        os.rename(source, name, dst_dir_fd=directory)

@@ -1,7 +1,7 @@
 """Tessera's private clone of the user's repository. It owns every worktree.
 
-Worktrees share their repository's config, hooks, stash and branches. Attached to the user's repository, they
-would let an agent or a setup command (`git config`, `husky install`) change all of these.
+Worktrees that were attached to the user's repository would add branches, objects and locks to it. Only
+Tessera writes to the clone. The commands in a worktree use an `AgentRepository`.
 
 Why: docs/decisions/swarm.md#worktrees-belong-to-a-private-clone
 """
@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -18,22 +17,36 @@ from typing import Final
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
-from tessera.swarm.git import stale_locks, state_directory
+from tessera.swarm.git import settings, stale_locks, state_directory
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES, Checkout
 from tessera.swarm.git.command import Git, GitError
+from tessera.swarm.git.settings import Setting
 
+EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an earlier release's worktree
 _INHERITED_CONFIG: Final = "inherited.config"
+_OWN_CONFIG: Final = "tessera.config"  # overrides the inherited settings for Tessera's commands
+_FORMAT: Final = re.compile(
+    r"core\.(repositoryformatversion|filemode|ignorecase|symlinks|precomposeunicode)|extensions\.objectformat"
+)
 # Settings that describe the user's own directory, or that would change how Tessera merges.
 _NOT_INHERITED: Final = re.compile(
     r"core\.(bare|worktree|repositoryformatversion|sparse.*|filemode|ignorecase|symlinks|precomposeunicode"
     r"|logallrefupdates|splitindex)|index\.sparse|(extensions|branch|include|includeif|maintenance)\..*"
 )
 _REMOTE_URL: Final = re.compile(r"remote\..*\.(url|pushurl)")
+_SEARCH_PATHS: Final = ("PATH", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "PYTHONPATH", "NODE_PATH", "PERL5LIB")
 _ALWAYS_IGNORED: Final = b"\nnohup.out\n"
 
 
 class Clone:
-    """A bare repository in the checkout's state directory, with its own copy of all objects."""
+    """A bare repository in the checkout's state directory, with its own copy of all objects.
+
+    Attributes:
+        user_settings: All git settings that applied in the checkout at the last refresh.
+        format_settings: The settings that describe the repository's format and its file system.
+        inherited_config: A config file with the user's settings that git would not find by itself.
+        lfs_store: The user's Git LFS directory.
+    """
 
     def __init__(self, checkout: Checkout, say: Callable[[str], object]) -> None:
         """Open the clone, creating it if necessary."""
@@ -41,6 +54,7 @@ class Clone:
         self.state = state_directory.ensure(checkout)
         self.git_dir = self.state / "git"
         self.git = Git(self.git_dir, None, checkout.git.env, self.remove_stale_locks)
+        self.inherited_config = self.git_dir / _INHERITED_CONFIG
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():
                 say(f"agents work in a private clone of this repository, in {self.state}")
@@ -48,15 +62,14 @@ class Clone:
             self._copy_settings()
 
     def refresh(self) -> None:
-        """Copy the user's current settings, hooks, branches and tags, so that agents see them.
+        """Copy the user's current settings, branches and tags, so that agents see them.
 
         Tessera itself never reads these copies of branches, so a failure to update them is harmless.
         """
         skipped = [f"^{prefix}*" for prefix in TASK_BRANCHES] + [f"^{HEADS}tessera"]
         with locked(self.state / "clone.lock"):
             self._copy_settings()
-            self._remove_agents_identity()
-            with suppress(GitError):  # for example, an agent has checked out one of the branches
+            with suppress(GitError):  # for example, the name of a new branch conflicts with a deleted one
                 self.git.fetch(
                     self._checkout.git_dir,
                     *(f"+refs/{kind}/*:refs/{kind}/*" for kind in ("heads", "tags", "remotes")),
@@ -74,6 +87,28 @@ class Clone:
     def export_commit(self, commit: str) -> None:
         """Copy a commit to the user's repository, without creating a ref."""
         self._checkout.git.fetch(self.git_dir, commit)
+
+    def user_file(self, setting: str, default: str) -> bytes:
+        """Return the content of the file that `core.SETTING` names, or else of `~/.config/git/DEFAULT`."""
+        config_home = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
+        name = dict(self.user_settings).get(f"core.{setting}") or Path(config_home, "git", default)
+        return content_of(self._checkout.root / os.path.expanduser(name))
+
+    def hooks(self) -> Iterator[tuple[str, bytes, int]]:
+        """Yield the relative path, content and mode of each file in the user's `.git/hooks`."""
+        return files_in(self._checkout.common_dir / "hooks")
+
+    def git_crypt_keys(self) -> Path | None:
+        """Return the directory of the user's git-crypt keys. git-crypt looks for it in each git directory."""
+        candidates = (self._checkout.git_dir / "git-crypt", self._checkout.common_dir / "git-crypt")
+        return next((path for path in candidates if path.is_dir()), None)
+
+    def worktree_environment(self) -> dict[str, str]:
+        """Return the environment for git in a worktree. No search path is relative to the worktree."""
+        env, root = dict(self.git.env), self._checkout.root
+        for name in filter(env.get, _SEARCH_PATHS):
+            env[name] = os.pathsep.join(str(root / entry) for entry in env[name].split(os.pathsep))
+        return env
 
     def remove_stale_locks(self) -> None:
         """Remove the lock files that killed git processes left in the clone."""
@@ -95,75 +130,84 @@ class Clone:
         git.run("config", "--unset", "core.bare")  # with `worktreeConfig` it would apply to every worktree
         git.run("config", "extensions.worktreeConfig", "true")
         git.run("config", "--worktree", "core.bare", "true")
-        config = partial / "config"
-        config.write_bytes(f"[include]\n\tpath = {_INHERITED_CONFIG}\n".encode() + config.read_bytes())
         partial.rename(self.git_dir)
 
-    def _remove_agents_identity(self) -> None:
-        """Undo an agent's `git config user.email`, which would replace the user's for all later agents."""
-        is_set = b"[user]" in (self.git_dir / "config").read_bytes()
-        if is_set and self._checkout.git.succeeds("config", "--get", "user.email"):
-            self.git.succeeds("config", "--local", "--remove-section", "user")
-
     def _copy_settings(self) -> None:
-        """Copy the user's git config, ignore rules, attributes and hooks into the clone."""
-        source = self._checkout.common_dir
-        _replace(self.git_dir / _INHERITED_CONFIG, "".join(map(_config_entry, self._settings())))
+        """Copy the user's git config, ignore rules and attributes into the clone."""
+        checkout, present = self._checkout, _config(self.git)
+        local = [entry for _, origin, entry in present if origin == f"file:{self.git_dir / 'config'}"]
+        self.format_settings = [entry for entry in local if _FORMAT.fullmatch(entry[0])]
+        users = [
+            (origin, (key, self._absolute(value) if _REMOTE_URL.fullmatch(key) else value))
+            for scope, origin, (key, value) in _config(checkout.git)
+            if scope != "command" and not _NOT_INHERITED.fullmatch(key)
+        ]
+        self.user_settings = [entry for _, entry in users]
+        self.lfs_store = checkout.common_dir / dict(self.user_settings).get("lfs.storage", "lfs")
+        # What remains are the repository's own settings, and those from conditional includes such as
+        # `includeIf "gitdir:~/company/"`.
+        shared = {origin for scope, origin, _ in present if scope in ("system", "global")}
+        inherited = (entry for origin, entry in users if origin not in shared)
+        replace_file(self.inherited_config, settings.formatted(inherited))
+        lfs_directory = self.git_dir / "lfs-settings"
+        replace_file(lfs_directory / ".lfsconfig", content_of(checkout.root / ".lfsconfig"))
+        own = [
+            *settings.for_tessera(self.user_settings, checkout.root, lfs_directory),
+            ("core.splitIndex", "false"),
+            # A pack appears atomically. An interrupted fetch of loose objects leaves a commit without files.
+            ("fetch.unpackLimit", "1"),
+            ("lfs.storage", str(self.lfs_store)),
+        ]
+        replace_file(self.git_dir / _OWN_CONFIG, settings.formatted(own))
+        if ("include.path", _OWN_CONFIG) not in local:
+            self._write_config(local)
         for name, extra in (("exclude", _ALWAYS_IGNORED), ("attributes", b"")):
-            file = source / "info" / name
-            content = file.read_bytes() if file.is_file() else b""
-            _replace(self.git_dir / "info" / name, os.fsdecode(content + extra))
-        hooks = self.git_dir / "hooks"
-        hooks.mkdir(exist_ok=True)
-        for hook in hooks.iterdir():
-            if not (source / "hooks" / hook.name).exists():
-                state_directory.remove_tree(hook)
-        if (source / "hooks").is_dir():
-            with suppress(shutil.Error):  # a hook is a broken link, or is running
-                ignore = shutil.ignore_patterns("*.sample")
-                shutil.copytree(source / "hooks", hooks, ignore=ignore, dirs_exist_ok=True)
+            content = content_of(checkout.common_dir / "info" / name)
+            replace_file(self.git_dir / "info" / name, content + extra)
 
-    def _settings(self) -> Iterator[tuple[str, str]]:
-        """Yield the settings that apply in the checkout but would not apply in the clone.
+    def _write_config(self, local: list[Setting]) -> None:
+        """Write the clone's config. Settings from an earlier release's agents move to their worktrees."""
+        includes = [("include.path", name) for name in (_INHERITED_CONFIG, _OWN_CONFIG)]
+        kept = [*includes, *self.format_settings, ("extensions.worktreeconfig", "true")]
+        for directory in self.git_dir.glob("worktrees/*"):
+            replace_file(directory / EARLIER_CONFIG, settings.formatted(e for e in local if e not in kept))
+        for name in ("hooks", "worktrees/landing/modules"):
+            state_directory.remove_tree(self.git_dir / name)
+        with atomic_write(self.git_dir / "config") as file:
+            file.write(settings.formatted(kept))
 
-        These are the repository's own settings, and those from conditional includes such as
-        `includeIf "gitdir:~/company/"`.
-        """
-        shared = {origin for scope, origin, _ in _config(self.git) if scope in ("system", "global")}
-        yield "lfs.storage", str(self._checkout.common_dir / "lfs")
-        for scope, origin, entry in _config(self._checkout.git):
-            key, has_value, value = entry.partition("\n")
-            if scope == "command" or origin in shared or _NOT_INHERITED.fullmatch(key):
-                continue
-            if _REMOTE_URL.fullmatch(key) and (self._checkout.root / value).is_dir():
-                value = str(self._checkout.root / value)  # a relative path starts at the checkout
-            yield key, value if has_value else "true"
-        # A pack appears atomically. An interrupted fetch of loose objects leaves a commit without its files.
-        yield "fetch.unpackLimit", "1"
+    def _absolute(self, url: str) -> str:
+        path = self._checkout.root / url  # a relative path starts at the checkout
+        return str(path) if os.path.isdir(path) else url
 
 
-def _config(git: Git) -> list[tuple[str, str, str]]:
-    """Return the scope, the file and the key with its value, for every setting of a repository."""
+def _config(git: Git) -> list[tuple[str, str, Setting]]:
+    """Return the scope, the file, and the key and value of every setting of a repository."""
     fields = git.fields("config", "--list", "-z", "--show-scope", "--show-origin")
-    return list(zip(fields[::3], fields[1::3], fields[2::3], strict=True))
+    entries = (entry.partition("\n") for entry in fields[2::3])
+    pairs = [(key, value if has_value else "true") for key, has_value, value in entries]
+    return list(zip(fields[::3], fields[1::3], pairs, strict=True))
 
 
-def _config_entry(setting: tuple[str, str]) -> str:
-    """Format a key and its value as a section of a git config file."""
-    key, value = setting
-    section, _, rest = key.partition(".")
-    subsection, _, name = rest.rpartition(".")
-    header = f"{section} {quoted(subsection)}" if subsection else section
-    return f"[{header}]\n\t{name} = {quoted(value)}\n"
+def content_of(file: Path) -> bytes:
+    """Return the content of a file of Tessera or the user, or nothing if it is missing or unreadable."""
+    try:
+        return file.read_bytes() if file.is_file() else b""
+    except OSError:
+        return b""
 
 
-def quoted(text: str) -> str:
-    """Quote a string for a git config file."""
-    return '"' + text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n") + '"'
+def files_in(directory: Path) -> Iterator[tuple[str, bytes, int]]:
+    """Yield the relative path, content and mode of each file in a directory of hooks, following links."""
+    for parent, _, names in os.walk(directory, followlinks=True):
+        for file in (Path(parent, name) for name in names if not name.endswith(".sample")):
+            if file.is_file():
+                mode = 0o700 if os.access(file, os.X_OK) else 0o600
+                yield str(file.relative_to(directory)), content_of(file), mode
 
 
-def _replace(file: Path, text: str) -> None:
-    content = os.fsencode(text)
+def replace_file(file: Path, content: bytes) -> None:
+    """Atomically write one of Tessera's own files, unless it has this content already."""
     if not file.exists() or file.read_bytes() != content:
         file.parent.mkdir(exist_ok=True)
         with atomic_write(file, sync=False) as output:

@@ -9,8 +9,8 @@ import os
 import re
 import signal
 import subprocess
-from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -21,6 +21,7 @@ from tessera.core.runtime import real_runtime
 NETWORK_SECONDS: Final = 600.0  # time limit of a fetch or push
 LOCK_TRIES: Final = 5
 LOCK_RETRY_SECONDS: Final = 0.3
+DISK_FULL: Final = re.compile("No space left|quota exceeded|out of diskspace|unable to write", re.IGNORECASE)
 _LOCKED: Final = re.compile(r"\.(lock|new)'?: File exists|Another git process")
 _CHILD_KILLED: Final = re.compile(r"^error: \S+ died of signal 9$", re.MULTILINE)
 # Other GIT_ variables are dropped, because they can redirect a command to another repository.
@@ -73,6 +74,11 @@ def environment() -> dict[str, str]:
     return env | {"LC_ALL": "C", "GIT_TERMINAL_PROMPT": "0", "GIT_EDITOR": "true"}
 
 
+def joined(names: Iterable[str]) -> bytes:
+    """Return the input for a command that was given `-z`."""
+    return b"".join(os.fsencode(name) + b"\0" for name in names)
+
+
 @dataclass(frozen=True)
 class Git:
     """Runs git commands in one repository.
@@ -85,11 +91,13 @@ class Git:
     work_tree: Path | None = None
     env: Mapping[str, str] = field(default_factory=environment)
     on_locked: Callable[[], object] = lambda: None  # removes stale lock files before a retry
+    settings: Sequence[str] = ()  # additional ones, as `key=value`
+    synchronize: Callable[[], object] = lambda: None  # called before and after each command
 
     def run(
         self,
         *args: str,
-        stdin: bytes = b"",
+        stdin: bytes | Path = b"",
         env: Mapping[str, str] | None = None,
         exit_codes: Collection[int] = (0,),
         hooks: bool = False,
@@ -104,11 +112,13 @@ class Git:
             GitError: The exit code is not in `exit_codes`, or the command ran longer than `timeout`.
             GitKilled: The command was killed.
         """
-        settings = _OVERRIDES if hooks else (*_OVERRIDES, _NO_HOOKS)
+        settings = (*_OVERRIDES, *self.settings, *(() if hooks else (_NO_HOOKS,)))
         argv = ["git", *(word for setting in settings for word in ("-c", setting)), *self._location(), *args]
         name = next(word for word in args if not word.startswith("-") and "=" not in word)
         for attempt in range(1, LOCK_TRIES + 1):
+            self.synchronize()
             result = self._execute(argv, stdin, {**self.env, **(env or {})}, timeout, pass_fds)
+            self.synchronize()
             if result is None:
                 raise GitError(f"git {name} did not finish within {timeout:g} seconds")
             code = result.returncode
@@ -185,24 +195,32 @@ class Git:
         return [f"--git-dir={self.git_dir}", *([f"--work-tree={self.work_tree}"] if self.work_tree else [])]
 
     def _execute(
-        self, argv: list[str], stdin: bytes, env: Mapping[str, str], timeout: float | None, fds: Sequence[int]
+        self,
+        argv: list[str],
+        stdin: bytes | Path,
+        env: Mapping[str, str],
+        timeout: float | None,
+        fds: Sequence[int],
     ) -> subprocess.CompletedProcess[bytes] | None:
         """Run git once. Return None if it times out."""
         directory = self.work_tree or self.git_dir
         if directory is not None and not directory.is_dir():
             raise GitError(f"{directory} does not exist")
-        with subprocess.Popen(  # noqa: S603
-            argv,
-            cwd=directory,
-            env=env,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            start_new_session=True,
-            pass_fds=fds,
-        ) as process:
+        with (
+            ExitStack() as files,
+            subprocess.Popen(  # noqa: S603
+                argv,
+                cwd=directory,
+                env=env,
+                stdin=files.enter_context(stdin.open("rb")) if isinstance(stdin, Path) else subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                start_new_session=True,
+                pass_fds=fds,
+            ) as process,
+        ):
             try:
-                stdout, stderr = process.communicate(stdin, timeout)
+                stdout, stderr = process.communicate(None if isinstance(stdin, Path) else stdin, timeout)
             except subprocess.TimeoutExpired:
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGTERM)

@@ -16,6 +16,7 @@ from tessera.core.file_lock import locked
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import Git, GitError
+from tessera.swarm.git.exchange import BRANCH_FILE
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE, TASK_FILE, Worktrees
 
@@ -77,6 +78,7 @@ def _copy(source: Git, clone: Clone, worktrees: Worktrees) -> None:
         if branch.startswith(HEADS):
             worktree.git.run("update-ref", branch, head)
             worktree.git.run("symbolic-ref", "HEAD", branch)
+            (worktree.git_dir / BRANCH_FILE).write_text(branch.removeprefix(HEADS))
 
 
 def _special(directory: str, names: list[str]) -> list[str]:

@@ -19,12 +19,12 @@ from tessera.core.file_lock import locked
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import NETWORK_SECONDS, GitError
+from tessera.swarm.git.settings import URL_SECRETS
 
 WORK_REFS: Final = "refs/tessera/finished/"
 FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
 WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those beyond its limit
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
-_URL_SECRETS: Final = re.compile(r"(?<=://)[^/\s]*@|(?<=\S)\?[\w-]+=[^\s'\"]*")  # user, password and query
 _CANNOT_CONNECT: Final = re.compile(r"^(fatal: |git \S+ did not finish)", re.MULTILINE)
 
 
@@ -53,7 +53,7 @@ class Remote:
         self._is_configured = is_configured(checkout, name)
         # A URL can contain a token, which must not appear in messages.
         self.label = name if self._is_configured else "the remote"
-        self.argument = _URL_SECRETS.sub("", name)  # for commands that the user should run
+        self.argument = URL_SECRETS.sub("", name)  # for commands that the user should run
         self._work_fetches = threading.Semaphore(WORK_FETCHES_MAX)
 
     def fetch(self, branch: str) -> str | None:
@@ -121,7 +121,7 @@ class Remote:
     def push_work(self, commit: str) -> None:
         """Make a finished commit of the user's repository available to other machines."""
         with _hiding_credentials():
-            if any((self._checkout.common_dir / "lfs" / "objects").glob("*")):  # `pre-push` does not run
+            if any((self._clone.lfs_store / "objects").glob("*")):  # `pre-push` does not run
                 self._git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
             self._git.run(*_PUSH, "--", self.name, f"{commit}:{WORK_REFS}{commit}", timeout=NETWORK_SECONDS)
 
@@ -148,4 +148,4 @@ def _hiding_credentials() -> Iterator[None]:
     try:
         yield
     except GitError as error:
-        raise GitError(_URL_SECRETS.sub("", str(error))) from None
+        raise GitError(URL_SECRETS.sub("", str(error))) from None

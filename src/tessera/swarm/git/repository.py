@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm.config import Landing
@@ -14,11 +12,9 @@ from tessera.swarm.git import legacy_worktrees
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone
-from tessera.swarm.git.command import GitError
+from tessera.swarm.git.command import DISK_FULL, GitError
 from tessera.swarm.git.remote import Remote
 from tessera.swarm.git.worktrees import Worktrees
-
-_DISK_FULL: Final = re.compile("No space left|quota exceeded|out of diskspace|unable to write", re.IGNORECASE)
 
 
 class Repository:
@@ -122,7 +118,7 @@ class Repository:
     @staticmethod
     def is_disk_full(error: Exception) -> bool:
         """Return True if an error of git or of the operating system reports a full disk."""
-        return bool(_DISK_FULL.search(str(error)))
+        return bool(DISK_FULL.search(str(error)))
 
     def explain_worktree_error(self, error: Exception) -> str:
         """Describe a failure to create or write a worktree, and what to do about it."""

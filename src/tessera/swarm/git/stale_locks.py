@@ -30,14 +30,14 @@ def remove(locks: Iterable[Path], directories: Sequence[Path]) -> bool:
     for lock in locks:
         with suppress(FileNotFoundError):
             stat = lock.stat()
-            if _may_be_held(lock, stat.st_mtime, directories) or lock.stat().st_ctime_ns != stat.st_ctime_ns:
+            if may_be_held(lock, stat.st_mtime, directories) or lock.stat().st_ctime_ns != stat.st_ctime_ns:
                 all_removed = False
             else:
                 lock.unlink()
     return all_removed
 
 
-def _may_be_held(lock: Path, written_at: float, directories: Sequence[Path]) -> bool:
+def may_be_held(lock: Path, written_at: float, directories: Sequence[Path]) -> bool:
     """Return True if a process has the file open, or a git process older than the file is still running.
 
     Git closes a lock file, but keeps the lock, while an editor or a hook runs.

@@ -1,75 +1,135 @@
-"""Submodules and nested repositories. A branch records only a commit id for each, and none of their files."""
+"""Submodules and nested repositories. A branch records only a commit id for each, and none of their files.
+
+An agent can write a nested repository's config, so git never runs in one. Its files are read as data.
+"""
 
 from __future__ import annotations
 
+import os
+import tempfile
+from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
-from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError
+from tessera.core import untrusted_files
+from tessera.swarm.git import exchange, ref_files, settings
+from tessera.swarm.git.command import NETWORK_SECONDS, GitError
 from tessera.swarm.git.worktree import Worktree
 
 FILE: Final = ".gitmodules"
 _GITLINK: Final = "160000"  # the mode of a submodule in a tree
+_COPIED: Final = ("HEAD", "index", "config", "packed-refs", "refs", "shallow")
 
 
 def why_files_cannot_land(worktree: Worktree) -> str | None:
     """Explain why a directory's changes cannot be committed to the branch, or return None if all can."""
-    modules = worktree.path / FILE
     for name in _nested(worktree):
-        if not modules.exists() or name not in modules.read_text(errors="replace"):
+        if name not in (ref_files.text(worktree.path, FILE) or ""):
             return (
                 f"{name} is a git repository of its own, so its files cannot land: do not create {name}/.git"
             )
-        if _has_changes(worktree, name):
+        if _has_work(worktree, name, commits=False):
             return f"{name} is a submodule, so changes to its files cannot land: change nothing in it"
     return None
 
 
 def unsaved(worktree: Worktree) -> list[str]:
     """Return the nested repositories with changes or commits that exist only in this worktree."""
-    return [
-        name
-        for name in _nested(worktree)
-        if _has_changes(worktree, name)
-        or _git(worktree, name).text("rev-list", "-1", "HEAD", "--not", "--remotes")
-    ]
+    return [name for name in _nested(worktree) if _has_work(worktree, name, commits=True)]
 
 
 def check_out(worktree: Worktree, base: str) -> str | None:
     """Check out the submodules that the user's checkout has initialized, without leftover files.
 
-    Return an explanation if that fails and a submodule has changed since `base`. In that case the branch
-    records a commit that nobody else could fetch.
+    No process may be running in the worktree. Return an explanation if the checkout fails and a submodule has
+    changed since `base`. In that case the branch records a commit that no other clone could fetch.
     """
-    if not (worktree.path / FILE).exists():
+    if not os.path.lexists(worktree.path / FILE):
         return None
-    git = worktree.git
+    git, names = worktree.git, _submodules(worktree)
+    for name in names:
+        for entry in untrusted_files.names(worktree.path, name):
+            untrusted_files.remove(worktree.path, f"{name}/{entry}")
     try:
-        git.run("submodule", "update", "--force", "--recursive", timeout=NETWORK_SECONDS)
-        git.run("submodule", "foreach", "--quiet", "--recursive", "git clean --quiet -ffdx")
+        # These repositories are Tessera's own, so git may run in them.
+        env = {name: value for name, value in git.env.items() if name != "GIT_EXEC_PATH"}
+        replace(git, env=env).run("submodule", "update", "--force", timeout=NETWORK_SECONDS)
     except GitError as error:
         changes = git.fields("diff-tree", "-r", "-z", "--no-renames", base, "HEAD")[::2]
         if any(change.split()[1] == _GITLINK for change in changes):
             return f"it records a submodule commit that cannot be fetched:\n\n{error}"
+    finally:
+        for name in names:
+            _hand_over(worktree, name)
     return None
 
 
-def _nested(worktree: Worktree) -> list[str]:
-    """Return the paths of submodules and nested repositories that contain files."""
+def _hand_over(worktree: Worktree, name: str) -> None:
+    """Point a submodule at a copy of its repository, so that no command can change Tessera's."""
+    source = _git_dir(worktree, name)
+    if source is None or not source.is_relative_to(worktree.git_dir):
+        return
+    agent, place = worktree.agent, source.relative_to(worktree.git_dir)
+    untrusted_files.remove(agent.path, place)
+    for file in (file for entry in _COPIED for file in untrusted_files.files(source, entry)):
+        content = (source / file).read_bytes()
+        if file == "config":
+            content = os.fsencode(settings.URL_SECRETS.sub("", os.fsdecode(content)))
+            lines = [line for line in content.splitlines(True) if not line.startswith(b"\tworktree = ")]
+            content = b"".join(lines) + settings.formatted([("core.worktree", str(worktree.path / name))])
+        agent.write(f"{place}/{file}", content)
+    with untrusted_files.parent_of(agent.path, place / "refs/any", create=True):
+        agent.write(f"{place}/objects/info/alternates", bytes(source / "objects") + b"\n")
+    untrusted_files.write(worktree.path, f"{name}/.git", b"gitdir: " + bytes(agent.path / place) + b"\n")
+    agent.borrow(source / "objects")
+
+
+def _submodules(worktree: Worktree) -> list[str]:
     entries = worktree.git.fields("ls-files", "--stage", "-z")
-    paths = [entry.partition("\t")[2] for entry in entries if entry.startswith(_GITLINK)]
+    return [entry.partition("\t")[2] for entry in entries if entry.startswith(_GITLINK)]
+
+
+def _nested(worktree: Worktree) -> Iterator[str]:
+    """Yield the paths of submodules and nested repositories that contain files."""
     untracked = worktree.git.fields("ls-files", "--others", "--exclude-standard", "-z")
-    paths += [name.removesuffix("/") for name in untracked if name.endswith("/")]
-    return [path for path in paths if any((worktree.path / path).glob("*"))]
+    paths = [*_submodules(worktree), *(name.removesuffix("/") for name in untracked if name.endswith("/"))]
+    return (path for path in paths if untrusted_files.names(worktree.path, path))
 
 
-def _has_changes(worktree: Worktree, name: str) -> bool:
-    """Return True if a nested repository has uncommitted changes, has no commit, or is not checked out."""
-    git = _git(worktree, name)
-    with suppress(GitError):
-        return not git.resolve("HEAD") or bool(git.run("status", "--porcelain", "--untracked-files=no"))
+def _git_dir(worktree: Worktree, name: str) -> Path | None:
+    """Return a nested repository's git directory, or None if that does not belong to the worktree."""
+    link = ref_files.text(worktree.path, f"{name}/.git") or ".git"
+    with suppress(ValueError):  # the path has a NUL character
+        path = Path(os.path.realpath(worktree.path / name / link.removeprefix("gitdir: ")))
+        if any(map(path.is_relative_to, (worktree.path, worktree.agent.path, worktree.git_dir / "modules"))):
+            return path
+    return None
+
+
+def _has_work(worktree: Worktree, name: str, *, commits: bool) -> bool:
+    """Return True if a nested repository has uncommitted changes, has no commit, or is not checked out.
+
+    With `commits`, also return True if it has commits that no remote has.
+    """
+    source = _git_dir(worktree, name)
+    if source is None or (head := ref_files.head_commit(source)) is None:
+        return True
+    with suppress(GitError), tempfile.TemporaryDirectory() as scratch:
+        index, shallow = Path(scratch, "index"), Path(scratch, "shallow")
+        exchange.copy_index(source, index)
+        shallow.write_bytes(untrusted_files.read(source, "shallow", ref_files.TEXT_BYTES_MAX) or b"")
+        variables = {
+            "GIT_INDEX_FILE": str(index),
+            "GIT_SHALLOW_FILE": str(shallow),
+            "GIT_ALTERNATE_OBJECT_DIRECTORIES": settings.quoted(str(source / "objects")),
+        }
+        git = replace(worktree.git, work_tree=worktree.path / name, env={**worktree.git.env, **variables})
+        if not all(map(exchange.is_plain_path, git.fields("ls-files", "-z"))):
+            return True
+        git.run("update-index", "--ignore-submodules", "--refresh")
+        git.run("diff-index", "--quiet", "--ignore-submodules=dirty", head, "--")
+        pushed = "".join(f"^{commit}\n" for commit in ref_files.below(source, "refs/remotes")).encode()
+        return commits and bool(git.run("rev-list", "-1", "--stdin", head, stdin=pushed))
     return True
-
-
-def _git(worktree: Worktree, name: str) -> Git:
-    return Git(worktree.path / name / ".git", worktree.path / name, worktree.git.env)

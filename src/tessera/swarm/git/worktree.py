@@ -5,30 +5,40 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import shlex
+import stat
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from tessera.core import untrusted_files
 from tessera.core.atomic_write import atomic_write
-from tessera.swarm.git import state_directory
+from tessera.swarm.git import exchange, ref_files, state_directory
+from tessera.swarm.git.agent_repository import AgentRepository
 from tessera.swarm.git.checkout import HEADS
-from tessera.swarm.git.clone import Clone, quoted
-from tessera.swarm.git.command import Git, GitError
+from tessera.swarm.git.clone import Clone, content_of
+from tessera.swarm.git.command import Git, GitError, joined
 
 SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase
 # A generated directory with more files, such as `node_modules`, is ignored as a whole. In a smaller one,
 # files that an agent adds are committed.
 GENERATED_FILES_MAX: Final = 20
-_OPERATIONS: Final = {
-    "rebase-merge": "rebase",
-    "rebase-apply": "rebase",
-    "sequencer": "cherry-pick or revert",
-    "CHERRY_PICK_HEAD": "cherry-pick",
-    "BISECT_START": "bisect",
-}
+SCANNED_BYTES_MAX: Final = 100_000_000  # a larger file is not searched for conflict markers
+COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
+# Git starts another git in each nested repository, for example to see if it has changes. That one would obey
+# the nested repository's config. Git looks for itself in GIT_EXEC_PATH first, where it finds this script.
+_GUARD: Final = """\
+#!/bin/sh
+own={git_dir}
+[ "${{GIT_DIR-$own}}" = "$own" ] || exit 0
+unset GIT_EXEC_PATH
+PATH=${{PATH#"$own"/tessera-guard:}}
+exec git "$@"
+"""
 _GENERATED: Final = "tessera-generated"
 _EARLIER_WORK: Final = "tessera-earlier-work"  # exists only until generated files are recorded
 _COPIED: Final = "tessera-copied"
@@ -45,8 +55,10 @@ class Worktree:
     Attributes:
         name: The name of the worktree's directory, which is unique in the clone.
         path: The directory with the files.
-        git_dir: The worktree's own git directory. It is deleted with the worktree, so it is also the place
-            for Tessera's notes about the worktree.
+        git_dir: Tessera's git directory for the worktree. It is deleted with the worktree, so it is also the
+            place for Tessera's notes about the worktree.
+        agent: The repository of the commands that run in the worktree.
+        git: Runs Tessera's commands. They see the agent's commits and index, and the agent sees theirs.
         private: The parent of the other directories that only this worktree's commands use.
     """
 
@@ -55,11 +67,45 @@ class Worktree:
         self.path = clone.state / "worktrees" / name
         self.git_dir = clone.git_dir / "worktrees" / name
         self.private = clone.state / "private" / name
-        self.git = Git(self.git_dir, self.path, clone.git.env, clone.remove_stale_locks)
+        self.agent = AgentRepository(clone, self.private / "git", self.git_dir)
+        self._guard = self.git_dir / "tessera-guard" / "git"
+        env = clone.worktree_environment() | {"GIT_EXEC_PATH": str(self._guard.parent)}
+        ignored = f"core.excludesFile={self.agent.ignore_file}"
+        git = Git(self.git_dir, self.path, env, clone.remove_stale_locks, [ignored])
+        self._exchange = exchange.Exchange(clone, git, self.agent)
+        self.git = replace(git, synchronize=self.synchronize)
+
+    def synchronize(self) -> None:
+        """Exchange changes with the agent's repository, creating it if necessary. Every command does this."""
+        try:
+            if self.git_dir.exists() and not self._guard.exists():
+                script = _GUARD.format(git_dir=shlex.quote(str(self.git_dir)))
+                untrusted_files.write(self.git_dir, "tessera-guard/git", os.fsencode(script), mode=0o700)
+            if (self.git_dir / COMPLETE).exists():
+                self._exchange.synchronize()
+        except OSError as error:
+            raise GitError(f"cannot update the repository of the worktree {self.path}: {error}") from error
+
+    def configure(self, *, is_sandboxed: bool) -> None:
+        """Give the worktree's commands the user's git settings. In a sandbox they get no credentials."""
+        self.synchronize()
+        self.agent.configure(is_sandboxed=is_sandboxed)
+
+    def refresh_agent(self) -> None:
+        """Show the agent the clone's current refs, and end any operation that it has left unfinished."""
+        self.synchronize()
+        self.agent.forget_operations()
+        self.agent.refresh(keep=filter(None, [self._exchange.branch_ref()]))
+
+    def discard_agent(self) -> None:
+        """Delete the agent's repository with all its settings and commits. No process may be using it."""
+        (self.git_dir / exchange.RECORD).unlink(missing_ok=True)
+        for directory in (self.agent.path, self.agent.provided, self.git_dir / exchange.QUARANTINE):
+            state_directory.remove_tree(directory)
 
     def sandbox_paths(self) -> tuple[list[Path], list[Path]]:
         """Return the paths that git needs to read, and to write, when it runs in this worktree."""
-        return [], [self.git_dir.parents[1]]
+        return self.agent.sandbox_paths()
 
     def head(self) -> str:
         """Return the checked-out commit."""
@@ -67,17 +113,18 @@ class Worktree:
 
     def branch(self) -> str | None:
         """Return the checked-out branch, or None if HEAD is detached."""
-        return self.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1)).removeprefix(HEADS) or None
+        self.synchronize()
+        return (ref_files.head_ref(self.agent.path) or "").removeprefix(HEADS) or None
 
     def repair_link(self) -> None:
-        """Write the `.git` file that connects the directory to the clone, in case a command damaged it."""
-        link, content = self.path / ".git", os.fsencode(f"gitdir: {self.git_dir}\n")
-        with suppress(OSError):
-            if not link.is_symlink() and link.read_bytes() == content:
-                return
-        state_directory.remove_tree(link)
-        self.path.mkdir(parents=True, exist_ok=True)
-        link.write_bytes(content)
+        """Connect the directory to the agent's repository, and undo damage that a command has left."""
+        content = os.fsencode(f"gitdir: {self.agent.path}\n")
+        if untrusted_files.read(self.path, ".git", len(content)) != content:
+            state_directory.remove_tree(self.path / ".git")
+            self.path.mkdir(parents=True, exist_ok=True)
+            untrusted_files.write(self.path, ".git", content)
+        self.synchronize()
+        self.agent.remove_stale_locks()
 
     def is_empty(self) -> bool:
         """Return True if the directory is missing or has no files at all, not even `.git`."""
@@ -85,7 +132,7 @@ class Worktree:
 
     def unfinished_operation(self) -> str | None:
         """Return the name of a git operation, such as "rebase", that was started and not finished."""
-        return next((name for file, name in _OPERATIONS.items() if (self.git_dir / file).exists()), None)
+        return self.agent.unfinished_operation()
 
     def reset(self, commit: str) -> None:
         """Check out a commit on a detached HEAD, discarding changes to tracked files."""
@@ -110,7 +157,7 @@ class Worktree:
 
     def recover_head(self) -> None:
         """Check out the branch again if a process was killed inside `staged_since`."""
-        if ref := _content(self.git_dir / _REAL_HEAD).decode():
+        if ref := content_of(self.git_dir / _REAL_HEAD).decode():
             self.git.run("symbolic-ref", "HEAD", ref)
             self.git.run("read-tree", "--reset", "-u", "HEAD")
             (self.git_dir / _REAL_HEAD).unlink()
@@ -130,7 +177,7 @@ class Worktree:
         # Git refuses to overwrite a file that looks modified, but does overwrite a missing one.
         unnormalized = self._unnormalized(self._modified())
         for name in unnormalized:
-            (self.path / name).unlink()
+            untrusted_files.remove(self.path, name)
         try:
             self.git.run(*command)
         except GitError:
@@ -140,7 +187,7 @@ class Worktree:
             return list(dict.fromkeys(entry.partition("\t")[2] for entry in entries))
         finally:
             if missing := [name for name in unnormalized if not (self.path / name).exists()]:
-                self.git.succeeds("checkout-index", "--quiet", "-z", "--stdin", stdin=_joined(missing))
+                self.git.succeeds("checkout-index", "--quiet", "-z", "--stdin", stdin=joined(missing))
         return []
 
     def has_changes(self) -> bool:
@@ -156,7 +203,7 @@ class Worktree:
         self.git.run(
             *("-c", "core.sparseCheckout=false", "add", "--all" if new_files else "--update"),
             *("--pathspec-from-file=-", "--pathspec-file-nul"),
-            stdin=_joined(pathspecs),
+            stdin=joined(pathspecs),
         )
 
     def _reveal_hidden_files(self) -> None:
@@ -166,7 +213,7 @@ class Worktree:
         skipped = [name for tag, name in entries if tag in "Ss" and os.path.lexists(self.path / name)]
         for option, names in (("--no-assume-unchanged", assumed), ("--no-skip-worktree", skipped)):
             if names:
-                self.git.run("update-index", option, "-z", "--stdin", stdin=_joined(names))
+                self.git.run("update-index", option, "-z", "--stdin", stdin=joined(names))
 
     def staged_files(self) -> list[str]:
         """Return the files that the next commit would change."""
@@ -174,6 +221,7 @@ class Worktree:
 
     def is_merging(self) -> bool:
         """Return True if the next commit will conclude a merge."""
+        self.synchronize()
         return (self.git_dir / "MERGE_HEAD").exists()
 
     def commit(self, message: str, *, sign: bool = False, amend: bool = False) -> bool:
@@ -205,7 +253,7 @@ class Worktree:
             self.repair_link()
             work = [*set(self._modified()).difference(self._untouched()), *self._untracked()]
             with atomic_write(self.git_dir / _EARLIER_WORK, sync=False) as file:
-                file.write(_joined(work))
+                file.write(joined(work))
         try:
             yield
         finally:
@@ -216,7 +264,7 @@ class Worktree:
         if not (self.git_dir / _EARLIER_WORK).exists() or self.is_empty():
             return
         work = set(os.fsdecode((self.git_dir / _EARLIER_WORK).read_bytes()).split("\0")[:-1])
-        generated = {name: _fingerprint(self.path / name) for name in self._modified() if name not in work}
+        generated = {name: _fingerprint(self.path, name) for name in self._modified() if name not in work}
         (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(_by_bytes(generated)))
         files, ignored = self._untracked(), []
         for entry in self._untracked("--directory", "--no-empty-directory"):
@@ -230,27 +278,18 @@ class Worktree:
         """Make git ignore these paths in this worktree only, without editing `.gitignore`."""
         if not untracked:
             return
-        ignore, config = self.git_dir / "tessera-ignore", self.git_dir / "config.worktree"
-        rules = _content(ignore) or self._global_ignore_rules() + b"\n"
-        patterns = (
-            os.fsencode("/" + _PATTERN_SYNTAX.sub(r"\\\1", name)) for name in untracked if "\n" not in name
-        )
-        known = set(rules.splitlines())
-        with atomic_write(ignore, sync=False) as file:
-            file.write(rules + b"".join(pattern + b"\n" for pattern in patterns if pattern not in known))
-        setting = os.fsencode(f"[core]\n\texcludesFile = {quoted(str(ignore))}\n")
-        if setting not in _content(config):
-            with config.open("ab") as settings:
-                settings.write(setting)
+        self.synchronize()
+        names = (name for name in untracked if "\n" not in name)
+        self.agent.ignore(os.fsencode("/" + _PATTERN_SYNTAX.sub(r"\\\1", name)) for name in names)
 
     def record_copied_files(self, names: Iterable[str]) -> None:
         """Record the paths of the user's ignored files that belong in this worktree but in no commit."""
         with atomic_write(self.git_dir / _COPIED, sync=False) as file:
-            file.write(_joined(names))
+            file.write(joined(names))
 
     def copied_files(self) -> set[str]:
         """Return the paths that were passed to `record_copied_files`."""
-        return set(os.fsdecode(_content(self.git_dir / _COPIED)).split("\0")[:-1])
+        return set(os.fsdecode(content_of(self.git_dir / _COPIED)).split("\0")[:-1])
 
     def files_with_conflict_markers(self, base: str) -> list[str]:
         """Return the files that changed since `base` and have gained conflict markers."""
@@ -258,8 +297,9 @@ class Worktree:
         return [
             name
             for name in changed
-            if (markers := _conflict_markers(_content(self.path / name)))
-            and markers > _conflict_markers(self.git.run("show", f"{base}:{name}", exit_codes=(0, 128)))
+            if (markers := _conflict_markers(untrusted_files.read(self.path, name, SCANNED_BYTES_MAX) or b""))
+            and markers
+            > _conflict_markers(self.git.run("cat-file", "blob", f"{base}:{name}", exit_codes=(0, 128)))
         ]
 
     def ignored_files(self) -> list[str]:
@@ -286,7 +326,7 @@ class Worktree:
         return self._unnormalized(modified) + [
             name
             for name in modified
-            if (before := generated.get(os.fsencode(name))) and before == _fingerprint(self.path / name)
+            if (before := generated.get(os.fsencode(name))) and before == _fingerprint(self.path, name)
         ]
 
     def _unnormalized(self, modified: list[str]) -> list[str]:
@@ -299,45 +339,35 @@ class Worktree:
         wanted, found = set(modified), []
         for entry in self.git.fields("ls-files", "--stage", "-z"):
             info, _, name = entry.partition("\t")
-            file = self.path / name
-            if name in wanted and file.is_file() and not file.is_symlink():
-                mode, blob, _ = info.split()
-                is_same_mode = mode == ("100755" if file.stat().st_mode & 0o100 else "100644")
-                if is_same_mode and _blob_id(file, like=blob) == blob:
-                    found.append(name)
+            mode, blob, _ = info.split()
+            if name in wanted and _mode_and_id(self.path, name, like=blob) == (mode, blob):
+                found.append(name)
         return found
-
-    def _global_ignore_rules(self) -> bytes:
-        file = self.git.text("config", "--type=path", "--get", "core.excludesFile", exit_codes=(0, 1))
-        config_home = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
-        return _content(Path(file or Path(config_home, "git", "ignore")))
-
-
-def _joined(names: Iterable[str]) -> bytes:
-    return b"".join(os.fsencode(name) + b"\0" for name in names)
 
 
 def _by_bytes(by_name: dict[str, bytes]) -> dict[bytes, bytes]:
     return {os.fsencode(name): value for name, value in by_name.items()}
 
 
-def _content(file: Path) -> bytes:
-    try:
-        return file.read_bytes() if file.is_file() else b""
-    except OSError:
-        return b""
+def _fingerprint(root: Path, name: str) -> bytes:
+    status = untrusted_files.status(root, name)
+    digest = hashlib.sha256(b"%d\0" % (status.st_mode if status else 0))
+    with suppress(OSError):
+        if status and stat.S_ISLNK(status.st_mode):
+            digest.update(os.fsencode(os.readlink(root / name)))
+        with untrusted_files.open_file(root, name) as file:
+            hashlib.file_digest(file, lambda: digest)
+    return digest.digest()
 
 
-def _fingerprint(file: Path) -> bytes:
-    mode = file.lstat().st_mode if os.path.lexists(file) else 0
-    return hashlib.sha256(b"%d\0" % mode + _content(file)).digest()
-
-
-def _blob_id(file: Path, *, like: str) -> str:
-    """Return the id that git gives to a file's exact bytes, with the hash function of the id `like`."""
-    digest = hashlib.new("sha1" if len(like) == 40 else "sha256", b"blob %d\0" % file.stat().st_size)
-    with file.open("rb") as content:
-        return hashlib.file_digest(content, lambda: digest).hexdigest()
+def _mode_and_id(root: Path, name: str, *, like: str) -> tuple[str, str] | None:
+    """Return the mode and id that git gives to a regular file's exact bytes. `like` is any object id."""
+    with suppress(OSError), untrusted_files.open_file(root, name) as file:
+        status = os.fstat(file.fileno())
+        digest = hashlib.new("sha1" if len(like) == 40 else "sha256", b"blob %d\0" % status.st_size)
+        mode = "100755" if status.st_mode & stat.S_IXUSR else "100644"
+        return mode, hashlib.file_digest(file, lambda: digest).hexdigest()
+    return None
 
 
 def _conflict_markers(content: bytes) -> int:

@@ -16,18 +16,17 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.file_lock import locked, try_lock
-from tessera.swarm.git import submodules
+from tessera.swarm.git import ref_files, submodules
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import GitError
+from tessera.swarm.git.exchange import BRANCH_FILE
 from tessera.swarm.git.state_directory import remove_tree
-from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktree import COMPLETE, Worktree
 
 CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
 TASK_FILE: Final = "tessera-task"  # in a worktree's git directory
-_BRANCH_FILE: Final = "tessera-branch"  # names the attempt's branch, even if the agent has left it
-_COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
 _DETACHED_AT: Final = "tessera-detached-at"
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
@@ -55,7 +54,7 @@ class Worktrees:
     def find(self, name: str) -> Worktree | None:
         """Return the worktree with this name, or None if it does not exist or is incomplete."""
         worktree = Worktree(self._clone, name)
-        return worktree if (worktree.git_dir / _COMPLETE).exists() else None
+        return worktree if (worktree.git_dir / COMPLETE).exists() else None
 
     def all(self) -> list[Worktree]:
         """Return the worktrees that can hold work, sorted by name."""
@@ -87,8 +86,9 @@ class Worktrees:
         else:
             worktree = reuse
             self.detach(worktree, "Work between two tasks")
+            worktree.refresh_agent()
             worktree.git.run("checkout", "--quiet", "--force", "--no-track", "-b", branch, base, "--")
-        (worktree.git_dir / _BRANCH_FILE).write_text(branch)
+        (worktree.git_dir / BRANCH_FILE).write_text(branch)
         return worktree, TaskBranch(str(worktree.path), branch, base)
 
     def add(self, name: str, commit: str, *, branch: str | None = None, task_id: str = "") -> Worktree:
@@ -111,13 +111,14 @@ class Worktrees:
         with locked(self._clone.state / "worktrees.lock"):
             if self.find(name) or not self._remove_incomplete(worktree):
                 raise GitError(f"the worktree {worktree.path} already exists")
+            remove_tree(worktree.private)
             remove_tree(partial)
             partial.mkdir()
             files = {"HEAD": commit, "commondir": "../..", "gitdir": str(worktree.path / ".git")}
             for file, content in files.items():
                 (partial / file).write_bytes(os.fsencode(f"{content}\n"))
             (partial / TASK_FILE).write_text(task_id)
-            if (keys := self._git_crypt_keys()) is not None:
+            if (keys := self._clone.git_crypt_keys()) is not None:
                 (partial / "git-crypt").symlink_to(keys)
             lock = os.open(partial, os.O_RDONLY)
             try_lock(lock)
@@ -126,7 +127,8 @@ class Worktrees:
         try:
             worktree.repair_link()
             yield worktree, lock
-            (worktree.git_dir / _COMPLETE).touch()
+            (worktree.git_dir / COMPLETE).touch()
+            worktree.synchronize()
         except BaseException:
             self.discard(worktree)
             raise
@@ -146,7 +148,8 @@ class Worktrees:
         worktree.repair_link()
         head, branch = worktree.head(), worktree.branch()
         self._publish_abandoned_branch(worktree, branch)
-        if branch is not None and self._branches.is_task_branch(branch):
+        is_own = HEADS + (branch or "") == ref_files.head_ref(worktree.git_dir)
+        if branch is not None and is_own and self._branches.is_task_branch(branch):
             self._branches.publish(branch, head)
         elif not (self._was_detached_at(worktree, head) or self._branches.contain(head)):
             branch = self._branches.publish(f"{self._branches.prefix()}saved.{head[:8]}", head)
@@ -154,7 +157,7 @@ class Worktrees:
 
     def _publish_abandoned_branch(self, worktree: Worktree, current: str | None) -> None:
         """Publish the attempt's branch if HEAD has left it, as it does during a rebase."""
-        file = worktree.git_dir / _BRANCH_FILE
+        file = worktree.git_dir / BRANCH_FILE
         if file.exists() and (branch := file.read_text()) != current:
             commit = worktree.git.resolve(HEADS + branch)
             if commit is not None and not self._branches.contain(commit):
@@ -166,7 +169,7 @@ class Worktrees:
         head = worktree.head()
         (worktree.git_dir / _DETACHED_AT).write_text(head)
         worktree.git.run("update-ref", "--no-deref", "HEAD", head)
-        (worktree.git_dir / _BRANCH_FILE).unlink(missing_ok=True)
+        (worktree.git_dir / BRANCH_FILE).unlink(missing_ok=True)
 
     @staticmethod
     def _was_detached_at(worktree: Worktree, commit: str) -> bool:
@@ -194,7 +197,7 @@ class Worktrees:
 
     def discard(self, worktree: Worktree) -> None:
         """Delete a worktree without saving its files."""
-        (worktree.git_dir / _COMPLETE).unlink(missing_ok=True)
+        (worktree.git_dir / COMPLETE).unlink(missing_ok=True)
         remove_tree(worktree.path)
         with locked(self._clone.state / "worktrees.lock"):
             self._unregister(worktree)
@@ -228,11 +231,6 @@ class Worktrees:
     def _names(self) -> list[str]:
         directory = self._clone.git_dir / "worktrees"
         return sorted(os.listdir(directory)) if directory.is_dir() else []
-
-    def _git_crypt_keys(self) -> str | None:
-        """Return the directory of the user's git-crypt keys. git-crypt looks for it in each git directory."""
-        candidates = (self._checkout.git_dir / "git-crypt", self._checkout.common_dir / "git-crypt")
-        return next((str(path) for path in candidates if path.is_dir()), None)
 
 
 @contextmanager

@@ -115,7 +115,8 @@ class Checker:
             self._workspaces.release(worktree)  # the last check may have been killed
             for name in ("home", "tmp"):  # in a sandbox, an earlier branch could write anything there
                 remove_tree(worktree.private / name)
-            with suppress(GitError):
+            with suppress(GitError, OSError):
+                worktree.discard_agent()
                 worktree.repair_link()
                 worktree.reset(commit)
                 worktree.git.run("clean", "--quiet", "-ffdx")

@@ -1,4 +1,4 @@
-"""Git hooks for the commits that an agent makes itself. They enforce path locks and reject `git stash`.
+"""Git hooks for the commits that an agent makes itself. They enforce path locks.
 
 A task that locks paths (`path:src`) may change only files below them. A task that locks none may change any
 file that no other task has locked.
@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from tessera.swarm.git.clone import quoted
+from tessera.swarm.git.settings import quoted
 
 if TYPE_CHECKING:
     from tessera import models
@@ -50,20 +50,8 @@ _CHECK_PATHS: Final = """\
 git rev-parse --verify --quiet MERGE_HEAD > /dev/null ||
   git diff-index --cached --name-only --no-renames -z HEAD -- | {check} || exit 1
 """
-# All worktrees share one stash. The last three lines restore stdin for the repository's hook.
-_REJECT_STASH: Final = """\
-changes=$(cat)
-case "$1 $changes" in "prepared "*" "*[1-9a-f]*" refs/stash")
-  case "$changes" in *" $(git rev-parse --verify --quiet refs/stash) refs/stash") ;; *)
-    echo "Tessera refuses git stash: all agents would share it. Commit instead." >&2; exit 1 ;;
-  esac ;;
-esac
-exec <<END
-$changes
-END
-"""
 # The repository's hook is located on each call, because `husky` may install it at any time. It runs without
-# Tessera's hooks: lint-staged needs the stash, and lefthook reinstalls itself in the active hooks directory.
+# Tessera's hooks, because lefthook reinstalls itself in the active hooks directory.
 _RUN_REPOSITORY_HOOK: Final = """\
 ours={parameter}
 case "$GIT_CONFIG_PARAMETERS" in *"$ours"*) ;; *) exit 0 ;; esac
@@ -85,12 +73,9 @@ def environment(
     directory.mkdir(exist_ok=True)
     config = directory / "config"
     config.write_bytes(os.fsencode(f"[core]\n\thooksPath = {quoted(str(directory))}\n"))
-    setting = f"includeIf.gitdir:{_PATTERN_SYNTAX.sub('?', str(worktree.git_dir))}.path={config}"
+    setting = f"includeIf.gitdir:{_PATTERN_SYNTAX.sub('?', str(worktree.agent.path))}.path={config}"
     parameter = "'" + setting.replace("'", "'\\''") + "'"
-    checks = {
-        "pre-commit": _CHECK_PATHS.format(check=shlex.join(check)),
-        "reference-transaction": _REJECT_STASH,
-    }
+    checks = {"pre-commit": _CHECK_PATHS.format(check=shlex.join(check))}
     for name in _HOOKS:
         delegation = _RUN_REPOSITORY_HOOK.format(parameter=shlex.quote(parameter), name=name)
         (directory / name).write_bytes(os.fsencode(f"#!/bin/sh\n{checks.get(name, '')}{delegation}"))

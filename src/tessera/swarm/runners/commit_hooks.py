@@ -13,9 +13,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from tessera.core.file_lock import locked
+from tessera.core import untrusted_files
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git import ref_files
+from tessera.swarm.git.clone import files_in
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners.commit_message import SUBJECT_HINT
@@ -25,6 +28,7 @@ from tessera.worker.program import CANNOT_RUN
 
 OUTPUT_CHARS_MAX: Final = 4_000
 _HOOKS: Final = ("pre-commit", "commit-msg")
+_MESSAGE: Final = "COMMIT_EDITMSG"
 RunCommand = Callable[[list[str]], CommandResult]
 
 
@@ -50,9 +54,9 @@ class CommitHooks:
         self._say = say
         self._directory = repository.checkout.hooks_directory()
         if not any(map(self.runs, _HOOKS)):
-            path = worktree.git.text("rev-parse", "--path-format=absolute", "--git-path", "hooks", hooks=True)
-            if Path(path).is_relative_to(worktree.path):
-                self._directory = Path(path)
+            self._directory = _installed_hooks(repository, worktree) or self._directory
+        elif worktree.agent.is_sandboxed:
+            self._directory = _readable_copy(self._directory, worktree)
 
     def runs(self, hook: str) -> bool:
         """Return True if hooks are enabled and the repository has this one."""
@@ -66,21 +70,18 @@ class CommitHooks:
         """
         if not any(map(self.runs, _HOOKS)):
             return message
-        file = self._worktree.git_dir / "COMMIT_EDITMSG"
-        file.write_bytes(message.encode(errors="replace"))
-        # Tools such as lint-staged use the stash, which all worktrees share.
-        with (
-            locked(self._repository.clone.state / "hooks.lock"),
-            self._worktree.staged_since(self._place.base),
-        ):
+        agent = self._worktree.agent
+        agent.write(_MESSAGE, message.encode(errors="replace"))
+        with self._worktree.staged_since(self._place.base):
             failure = self._failure_of("pre-commit")
             if self._stage_fixes() and failure is not None:  # some formatters fail when they fix a file
                 failure = self._failure_of("pre-commit")
             if failure is not None:
                 self._reject("pre-commit", failure, is_broken=self._fails_without_change(failure))
-            if (failure := self._failure_of("commit-msg", str(file))) is not None:
+            if (failure := self._failure_of("commit-msg", str(agent.path / _MESSAGE))) is not None:
                 self._reject("commit-msg", failure, is_broken=failure.code in CANNOT_RUN, hint=SUBJECT_HINT)
-        return file.read_text(errors="replace")
+        edited = untrusted_files.read(agent.path, _MESSAGE, ref_files.TEXT_BYTES_MAX)
+        return message if edited is None else edited.decode(errors="replace")
 
     def _failure_of(self, hook: str, *args: str) -> CommandResult | None:
         if not self.runs(hook):
@@ -118,3 +119,24 @@ class CommitHooks:
         if self._repository.landing.hooks or failure.code not in CANNOT_RUN:
             raise Blocked(Kind.SETUP, problem)
         self._say(f"warning: skipped a hook, because {problem}")
+
+
+def _installed_hooks(repository: Repository, worktree: Worktree) -> Path | None:
+    """Return the directory that `core.hooksPath` names for the agent, if it is inside the worktree."""
+    name = dict(repository.clone.user_settings).get("core.hookspath", "")
+    config = untrusted_files.read(worktree.agent.path, "config", ref_files.TEXT_BYTES_MAX) or b""
+    if b"hookspath" in config.lower():
+        query = ("config", "--file=-", "--no-includes", "--get", "core.hooksPath")
+        name = repository.clone.git.text(*query, stdin=config, exit_codes=(0, 1, 128)) or name
+    path = Path(os.path.normpath(worktree.path / name))
+    return path if name and path.is_relative_to(worktree.path) else None
+
+
+def _readable_copy(directory: Path, worktree: Worktree) -> Path:
+    """Copy the user's hooks to a place that a sandbox can read but not change, and return that."""
+    top = directory.parent if directory.name == "_" else directory  # husky's hooks run `../NAME`
+    copy = worktree.agent.provided / "hooks"
+    remove_tree(copy)
+    for name, content, mode in files_in(top):
+        untrusted_files.write(worktree.agent.provided, f"hooks/{name}", content, mode=mode)
+    return copy / directory.relative_to(top)

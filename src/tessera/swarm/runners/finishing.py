@@ -93,7 +93,7 @@ def _return_to_branch(
     git.run("update-ref", ref, worktree.head())
     git.run("symbolic-ref", "HEAD", ref)
     if other and users is None and not repository.branches.is_task_branch(other):
-        git.run("update-ref", "-d", HEADS + other)  # the next agent may choose the same name
+        worktree.agent.delete_branch(other)  # the next agent may choose the same name
 
 
 def _reject_copied_files(worktree: Worktree, base: str) -> None:

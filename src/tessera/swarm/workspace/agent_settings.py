@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
+from tessera.core import untrusted_files
 from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
 from tessera.swarm.git.checkout import Checkout
@@ -69,7 +70,8 @@ def copy(repository: Repository, worktree: Worktree) -> None:
     copies = {name: content for name, content in copies.items() if make_parents(worktree.path, name)}
     worktree.ignore(list(copies))
     for name, content in copies.items():
-        _replace(worktree.path / name, content, executable=os.access(checkout.root / name, os.X_OK))
+        mode = 0o700 if os.access(checkout.root / name, os.X_OK) else 0o600
+        untrusted_files.write(worktree.path, name, content, mode=mode)
 
 
 def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
@@ -172,10 +174,10 @@ def _json(document: dict[str, Any]) -> bytes:
     return json.dumps(document, indent=2).encode()
 
 
-def _replace(file: Path, content: bytes, *, executable: bool = False) -> None:
+def _replace(file: Path, content: bytes) -> None:
     """Write a file that only the user can read, since it may hold API keys. Remove it if it is empty."""
     if not content:
         file.unlink(missing_ok=True)
         return
-    with atomic_write(file, mode=0o700 if executable else 0o600, sync=False) as output:
+    with atomic_write(file, sync=False) as output:
         output.write(content)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
+from tessera.core import untrusted_files
 from tessera.swarm.workspace.included_files import make_parents
 
 
@@ -26,13 +28,15 @@ def link(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
     """
     linked = []
     for name, relative in caches.items():
-        cache, path = _path(state, name), worktree / relative
+        cache = _path(state, name)
         cache.mkdir(parents=True, exist_ok=True)
         if relative and make_parents(worktree, relative):
-            if not os.path.lexists(path):
-                path.symlink_to(cache)
-            if path.is_symlink() and path.readlink() == cache:
-                linked.append(str(path.relative_to(worktree)))
+            with untrusted_files.parent_of(worktree, relative) as (directory, link):
+                with suppress(FileExistsError):
+                    os.symlink(cache, link, dir_fd=directory)
+                with suppress(OSError):  # it is not a link
+                    if os.readlink(link, dir_fd=directory) == str(cache):
+                        linked.append(str(Path(relative)))
     return linked
 
 

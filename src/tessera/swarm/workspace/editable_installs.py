@@ -47,9 +47,9 @@ def sources(root: Path, prefix: Path) -> list[Path]:
 def _import_paths(packages: Path) -> Iterator[Path]:
     """Yield the directories that the editable installs in a `site-packages` directory point at."""
     with suppress(OSError):
-        for file in sorted(packages.glob("*.pth")):
+        for file in filter(Path.is_file, sorted(packages.glob("*.pth"))):
             lines = file.read_text(errors="replace").splitlines()
             yield from (Path(line.rstrip()).resolve() for line in lines if line.startswith("/"))
-        for file in sorted(packages.glob("__editable__*_finder.py")):
+        for file in filter(Path.is_file, sorted(packages.glob("__editable__*_finder.py"))):
             for mapping in _MAPPING.findall(file.read_text(errors="replace")):
                 yield from (Path(path).resolve().parent for path in _TOP_LEVEL.findall(mapping))

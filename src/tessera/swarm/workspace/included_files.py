@@ -6,6 +6,7 @@ searched only if a pattern names it, so `.env` neither scans `node_modules` nor 
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import stat
@@ -18,6 +19,7 @@ from typing import Final
 
 import psutil
 
+from tessera.core import untrusted_files
 from tessera.core.store_urls import DEFAULT_STORE
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import Git
@@ -59,15 +61,13 @@ def make_parents(worktree: Path, name: str) -> bool:
 
     A branch can contain symbolic links to anywhere, so nothing may be written through one.
     """
-    directory = worktree
-    for part in PurePath(name).parts[:-1]:
-        directory /= part
-        try:
-            if not stat.S_ISDIR(directory.lstat().st_mode):
-                return False
-        except FileNotFoundError:
-            directory.mkdir()
-    return True
+    try:
+        with untrusted_files.parent_of(worktree, name, create=True):
+            return True
+    except OSError as error:
+        if error.errno not in (errno.ENOTDIR, errno.ELOOP):
+            raise
+    return False
 
 
 def _private_paths(root: Path) -> tuple[str, ...]:
@@ -151,8 +151,8 @@ def _is_private(root: Path, name: str, private: tuple[str, ...]) -> bool:
 def _copy_file(root: Path, worktree: Worktree, name: str, private: tuple[str, ...]) -> None:
     """Copy a file or a link atomically, unless the worktree has a directory or a file as new at its path."""
     source, destination = root / name, worktree.path / name
-    if os.path.lexists(destination):
-        existing, original = destination.lstat(), source.stat() if source.exists() else source.lstat()
+    if existing := untrusted_files.status(worktree.path, name):
+        original = source.stat() if source.exists() else source.lstat()
         if stat.S_ISDIR(existing.st_mode) or existing.st_mtime_ns >= original.st_mtime_ns:
             return
     partial = worktree.git_dir / "tessera-copy.partial"
@@ -170,4 +170,4 @@ def _copy_file(root: Path, worktree: Worktree, name: str, private: tuple[str, ..
         shutil.copy2(source, partial)
     else:
         partial.symlink_to(link)
-    partial.replace(destination)
+    untrusted_files.move_into(worktree.path, name, partial)

@@ -122,9 +122,10 @@ class Workspaces:
             Stopped: `should_stop` returned True while the setup command ran.
         """
         previous = _read(worktree)
-        if previous is not None and not again and self._is_current(previous):
-            return
         try:
+            worktree.configure(is_sandboxed=self.sandbox is not None)
+            if previous is not None and not again and self._is_current(previous):
+                return
             self._tear_down(worktree)
             ports.lease(worktree, self.settings.ports)
             self._set_up(worktree, env, should_stop)

@@ -1,0 +1,234 @@
+"""Keep a worktree's two git directories in step, by copying data between them.
+
+The data is HEAD, the task's branch, the state of a merge, and the index. Each item is compared with its value
+at the last exchange. If the agent's side has changed, it is verified and copied in. Otherwise Tessera's is
+copied out. Every step can be repeated, so the next exchange completes one that was interrupted.
+
+Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import zlib
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core import untrusted_files
+from tessera.core.atomic_write import atomic_write
+from tessera.core.file_lock import locked
+from tessera.swarm.git import incoming_objects, ref_files
+from tessera.swarm.git.agent_repository import AgentRepository
+from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.clone import Clone, content_of
+from tessera.swarm.git.command import DISK_FULL, Git, GitError, joined
+from tessera.swarm.git.incoming_objects import InvalidObjects
+from tessera.swarm.git.ref_files import OBJECT_ID, SYMBOLIC
+
+BRANCH_FILE: Final = "tessera-branch"  # names the attempt's branch, even if the agent has left it
+RECORD: Final = "tessera-exchanged"
+QUARANTINE: Final = "tessera-incoming"
+_MERGE_FILES: Final = ("MERGE_HEAD", "MERGE_MSG", "MERGE_MODE")
+_ENTRY: Final = re.compile(r"[A-Za-z] (100644|100755|120000|160000) [0-9a-f]+ [0-3]")
+_CHECKSUM_BYTES: Final = 32  # at the end of an index
+
+
+class _Record(msgspec.Struct):
+    """What both directories held after the last exchange."""
+
+    items: dict[bytes, bytes] = {}
+    agents_index: str | None = None
+    own_index: str | None = None
+    excludes: int = 0  # a checksum of the agent's `info/exclude`
+
+
+class Exchange:
+    """Connects Tessera's git directory for a worktree with the agent's."""
+
+    def __init__(self, clone: Clone, git: Git, agent: AgentRepository) -> None:
+        assert git.git_dir is not None
+        self._clone = clone
+        self._git = git
+        self._own = git.git_dir
+        self._agent = agent
+
+    def branch_ref(self) -> str | None:
+        """Return the only ref of the clone that the agent can change, or None if there is none."""
+        branch = ref_files.text(self._own, BRANCH_FILE)
+        return ref_files.head_ref(self._own) or (HEADS + branch if branch else None)
+
+    def synchronize(self) -> None:
+        """Copy what has changed. If nothing has, this only reads a few small files.
+
+        Raise `GitError` once if the agent's commits are invalid. They are dropped, and the files stay.
+        """
+        with locked(self._own / "tessera-exchange.mutex"):
+            stored, record = content_of(self._own / RECORD), _Record()
+            with suppress(msgspec.DecodeError):
+                record = msgspec.msgpack.decode(stored, type=_Record)
+            if not record.items or not os.path.lexists(self._agent.path / "HEAD"):
+                self._agent.create()
+            problem = self._exchange_refs(record)
+            self._exchange_index(record)
+            self._receive_excludes(record)
+            if (content := msgspec.msgpack.encode(record)) != stored:
+                with atomic_write(self._own / RECORD, sync=False) as file:
+                    file.write(content)
+        if problem:
+            raise GitError(f"dropped the worktree's new commits and kept its files, because of: {problem}")
+
+    def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
+        ref, agent, problem = self.branch_ref(), self._agent.path, None
+        last = {os.fsdecode(name): os.fsdecode(value) for name, value in record.items.items()}
+        theirs, ours = _items(agent, agent, ref), _items(self._own, self._clone.git_dir, ref)
+        changed = {
+            name: value
+            for name, value in theirs.items()
+            if value not in (last.get(name), ours[name]) and (value is not None or name in _MERGE_FILES)
+        }
+        try:
+            self._receive(changed, ours)
+            ours |= changed
+        except InvalidObjects as error:
+            problem = error
+        for name, value in ours.items():
+            if value is None and name in _MERGE_FILES:
+                untrusted_files.remove(agent, name)
+            elif value is not None and value != theirs[name]:
+                self._agent.write(name, os.fsencode(f"{value}\n"))
+        record.items = {
+            os.fsencode(name): os.fsencode(value) for name, value in ours.items() if value is not None
+        }
+        return problem
+
+    def _receive(self, changed: dict[str, str | None], ours: dict[str, str | None]) -> None:
+        if commits := _commits(changed):
+            self._receive_objects([f"{commit}^{{commit}}" for commit in commits], _commits(ours))
+        for name, value in changed.items():
+            if value is None:
+                (self._own / name).unlink(missing_ok=True)
+            elif name in _MERGE_FILES:
+                untrusted_files.write(self._own, name, os.fsencode(f"{value}\n"))
+            elif value.startswith(SYMBOLIC):
+                self._git.run("symbolic-ref", name, value.removeprefix(SYMBOLIC))
+            else:
+                self._git.run("update-ref", "--no-deref", name, value)
+
+    def _receive_objects(self, wanted: list[str], known: list[str]) -> None:
+        incoming_objects.receive(self._clone, self._agent.path, self._own / QUARANTINE, wanted, known)
+
+    def _exchange_index(self, record: _Record) -> None:
+        theirs, ours = _signature(self._agent.path), _signature(self._own)
+        has_changed = theirs not in (record.agents_index, ours)
+        if has_changed and self._receive_index():
+            record.agents_index, record.own_index = theirs, _signature(self._own)
+        elif has_changed or theirs is None or ours != record.own_index:
+            if has_changed:  # it is missing or invalid, and ours may be older than HEAD
+                self._git.run("read-tree", "--reset", "HEAD")
+            self._send_index(record)
+
+    def _send_index(self, record: _Record) -> None:
+        directory = self._own / QUARANTINE
+        directory.mkdir(exist_ok=True)
+        if copy_index(self._own, directory / "index"):
+            record.agents_index = record.own_index = _signature(directory)
+            if os.path.isdir(self._agent.path / "index"):
+                untrusted_files.remove(self._agent.path, "index")
+            untrusted_files.move_into(self._agent.path, "index", directory / "index")
+
+    def _receive_index(self) -> bool:
+        """Give our index the entries of the agent's. Return False if that is missing or invalid.
+
+        The file itself is never adopted: git would trust its cached trees, and paths such as `../file`.
+        """
+        copy = self._own / "tessera-agents-index"
+        ours = self._entries(self._own / "index")
+        try:
+            if not copy_index(self._agent.path, copy):
+                return False
+            theirs = self._entries(copy)
+            names = [name for name in ours | theirs if ours.get(name) != theirs.get(name)]
+            added = [(*entry.split(" ", 1), name) for name in names for entry in theirs.get(name, ())]
+            if blobs := [f"{info.split()[1]}^{{blob}}" for _, info, _ in added if not info.startswith("16")]:
+                self._receive_objects(blobs, [])
+        except GitError as error:
+            if DISK_FULL.search(str(error)):
+                raise
+            return False
+        removed = [f"0 {ours[name][0].split()[2]}\t{name}" for name in names if name in ours]
+        self._update_index(["--index-info"], [*removed, *(f"{info}\t{name}" for _, info, name in added)])
+        flagged = [(tag, name) for tag, info, name in added if info.endswith(" 0") and is_plain_path(name)]
+        self._update_index(["--skip-worktree", "--stdin"], (name for tag, name in flagged if tag in "Ss"))
+        self._update_index(["--assume-unchanged", "--stdin"], (name for tag, name in flagged if tag in "hs"))
+        return True
+
+    def _entries(self, index: Path) -> dict[str, list[str]]:
+        """Map each path in an index to the flag, mode, object id and stage of its entries."""
+        entries = defaultdict(list)
+        for line in self._git.fields("ls-files", "--stage", "-v", "-z", env={"GIT_INDEX_FILE": str(index)}):
+            entry, _, name = line.partition("\t")
+            if _ENTRY.fullmatch(entry):
+                entries[name].append(entry)
+        return dict(entries)
+
+    def _update_index(self, options: list[str], lines: Iterable[str]) -> None:
+        if stdin := joined(lines):
+            self._git.run("update-index", "-z", *options, stdin=stdin)
+
+    def _receive_excludes(self, record: _Record) -> None:
+        """Apply the rules that a command has added to `info/exclude` to Tessera's commits too."""
+        rules = os.fsencode(ref_files.text(self._agent.path, "info/exclude") or "")
+        if zlib.crc32(rules) != record.excludes:
+            users = set(content_of(self._clone.git_dir / "info/exclude").splitlines())
+            self._agent.ignore(rule for rule in rules.splitlines() if rule not in users)
+            record.excludes = zlib.crc32(rules)
+
+
+def copy_index(git_dir: Path, destination: Path) -> bool:
+    """Copy an index with its time, by which git detects recent edits. Return False if it is unreadable."""
+    try:
+        file = untrusted_files.open_file(git_dir, "index")
+    except OSError:
+        return False
+    with file, destination.open("wb") as output:
+        shutil.copyfileobj(file, output)
+        modified_ns = os.fstat(file.fileno()).st_mtime_ns
+    os.utime(destination, ns=(modified_ns, modified_ns))
+    return True
+
+
+def _items(git_dir: Path, common_dir: Path, ref: str | None) -> dict[str, str | None]:
+    """Read the exchanged files. On any branch other than `ref`, HEAD counts as detached."""
+    items = {ref: ref_files.resolve(common_dir, ref)} if ref else {}
+    is_on_branch = ref is not None and ref_files.head_ref(git_dir) == ref
+    items["HEAD"] = f"{SYMBOLIC}{ref}" if is_on_branch else ref_files.head_commit(git_dir)
+    items |= {name: ref_files.text(git_dir, name) for name in _MERGE_FILES}
+    if not all(map(OBJECT_ID.fullmatch, (items["MERGE_HEAD"] or "").split("\n"))):
+        items["MERGE_HEAD"] = None
+    return items
+
+
+def _commits(items: dict[str, str | None]) -> list[str]:
+    values = (value for name, value in items.items() if value and name not in ("MERGE_MSG", "MERGE_MODE"))
+    return [line for value in values for line in value.split("\n") if OBJECT_ID.fullmatch(line)]
+
+
+def _signature(git_dir: Path) -> str | None:
+    """Return a text that changes whenever the index does, or None if there is no index."""
+    with suppress(OSError), untrusted_files.open_file(git_dir, "index") as file:
+        status = os.fstat(file.fileno())
+        file.seek(max(0, status.st_size - _CHECKSUM_BYTES))
+        return f"{status.st_size} {status.st_mtime_ns} {file.read(_CHECKSUM_BYTES).hex()}"
+    return None
+
+
+def is_plain_path(name: str) -> bool:
+    """Return False if a path from an index could lead out of the worktree or into `.git`."""
+    return {"", ".", "..", ".git"}.isdisjoint(name.lower().split("/"))

@@ -1,0 +1,53 @@
+"""Read a git directory's refs as data, without running git there and without following links."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from tessera.core import untrusted_files
+
+SYMBOLIC: Final = "ref: "
+OBJECT_ID: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+TEXT_BYTES_MAX: Final = 100_000_000
+_ON_BRANCH: Final = re.compile(SYMBOLIC + r"(refs/[^\x00-\x20~^:]+)")
+
+
+def text(git_dir: Path, name: str) -> str | None:
+    """Return a file's content without the final newline, or None if it is not a readable regular file."""
+    content = untrusted_files.read(git_dir, name, TEXT_BYTES_MAX)
+    return None if content is None else os.fsdecode(content).removesuffix("\n")
+
+
+def head_ref(git_dir: Path) -> str | None:
+    """Return the full name of the checked-out branch, or None if HEAD is detached or unreadable."""
+    match = _ON_BRANCH.fullmatch(text(git_dir, "HEAD") or "")
+    return match[1] if match else None
+
+
+def resolve(git_dir: Path, ref: str) -> str | None:
+    """Return the object id in a ref, or None if the ref is missing, symbolic or invalid."""
+    value = text(git_dir, ref)
+    if value is None:
+        value = packed(git_dir).get(ref, "")
+    return value if OBJECT_ID.fullmatch(value) else None
+
+
+def head_commit(git_dir: Path) -> str | None:
+    """Return the object id to which HEAD leads, or None."""
+    return resolve(git_dir, head_ref(git_dir) or "HEAD")
+
+
+def packed(git_dir: Path) -> dict[str, str]:
+    """Map the names of the packed refs to their object ids."""
+    lines = (line.partition(" ") for line in (text(git_dir, "packed-refs") or "").split("\n"))
+    return {ref: value for value, _, ref in lines if OBJECT_ID.fullmatch(value)}
+
+
+def below(git_dir: Path, prefix: str) -> set[str]:
+    """Return the object ids of all refs in a directory such as `refs/remotes`."""
+    values = {ref: value for ref, value in packed(git_dir).items() if ref.startswith(f"{prefix}/")}
+    values |= {ref: text(git_dir, ref) or "" for ref in untrusted_files.files(git_dir, prefix)}
+    return set(filter(OBJECT_ID.fullmatch, values.values()))

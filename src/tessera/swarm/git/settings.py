@@ -1,0 +1,109 @@
+"""Derive git settings from the user's: one set for Tessera's own commands, and one for a sandbox."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+Setting = tuple[str, str]  # a key as `git config --list` prints it, and its value
+
+URL_SECRETS: Final = re.compile(r"(?<=://)[^/\s]*@|(?<=\S)\?[\w-]+=[^\s'\"]*")  # user, password and query
+_URL: Final = re.compile(r"(remote|submodule)\..*\.url|lfs\.url")
+_SAFE_IN_SANDBOX: Final = re.compile(
+    r"core\.(autocrlf|eol|safecrlf|whitespace|hookspath|commentchar|abbrev|quotepath)"
+    r"|(filter|diff|merge|apply|rebase|pull|init|i18n|blame|grep)\..*|commit\.cleanup"
+    r"|remote\..*\.(fetch|promisor|partialclonefilter)|submodule\.(.*\.)?(active|update|ignore)"
+    r"|lfs\.fetch(include|exclude)"
+)
+_FILTER: Final = re.compile(r"filter\..*\.(clean|smudge|process)")
+_MERGE_DRIVER: Final = re.compile(r"merge\..*\.driver")
+_PROGRAM: Final = re.compile(r"gpg\.(.*\.)?program|core\.askpass")  # a path, which no shell interprets
+_COMMAND: Final = re.compile(r"core\.sshcommand|gpg\.ssh\.defaultkeycommand")
+_CREDENTIAL_HELPER: Final = re.compile(r"credential\.(.*\.)?helper")
+_RELATIVE_WORD: Final = re.compile(r"""(?<![^\s!;&|(])(["']?)([\w.][\w./+-]*)\1(?![^\s;&|)])""")
+# Git passes the three versions as files in the current directory. A driver may write there, so the
+# checkout is not a suitable place either.
+_MERGE_ELSEWHERE: Final = (
+    'd=$(mktemp -d) && cp %O %A %B "$d" && (cd "$d" && export GIT_WORK_TREE={root} || exit 1; {command}\n);'
+    ' code=$?; cp "$d"/%A %A; rm -rf "$d"; exit $code'
+)
+
+
+def for_sandbox(settings: Iterable[Setting]) -> Iterator[Setting]:
+    """Yield the settings that affect what a commit contains. None has credentials or asks for a signature."""
+    for key, value in settings:
+        if _URL.fullmatch(key):
+            yield key, URL_SECRETS.sub("", value)
+        elif _SAFE_IN_SANDBOX.fullmatch(key):
+            yield key, value
+    yield from (("commit.gpgSign", "false"), ("tag.gpgSign", "false"))
+
+
+def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) -> Iterator[Setting]:
+    """Yield overrides that keep a worktree's files from deciding what git executes or connects to.
+
+    Git starts the user's filters, merge drivers, signers and helpers in the worktree, where a relative
+    path would name an agent's script. They get the files of the checkout at `root` instead. Git LFS runs
+    in `lfs_directory`, so that it reads the `.lfsconfig` there.
+    """
+    effective = dict(settings)
+    for key, value in effective.items():
+        if not value:
+            continue
+        if _FILTER.fullmatch(key):
+            place = _quoted_path(lfs_directory if key.startswith("filter.lfs.") else root)
+            place = place if key.endswith(".process") else place.replace("%", "%%")
+            yield key, f"cd {place} && export GIT_WORK_TREE={place} || exit 1; {value}"
+        elif _MERGE_DRIVER.fullmatch(key):
+            yield key, _MERGE_ELSEWHERE.format(root=_quoted_path(root), command=_anchored(value, root))
+        elif _PROGRAM.fullmatch(key) and "/" in value and not value.startswith("~"):
+            yield key, str(root / value)
+        elif _COMMAND.fullmatch(key):
+            yield key, _anchored(value, root)
+        elif key == "user.signingkey" and os.path.isfile(root / value):
+            yield key, str(root / value)
+    helpers = [(key, value) for key, value in settings if _CREDENTIAL_HELPER.fullmatch(key)]
+    anchored = [(key, _anchored(value, root) if value.startswith("!") else value) for key, value in helpers]
+    if anchored != helpers:
+        yield from (("credential.helper", ""), *anchored)  # an empty value clears the list
+    if "submodule.active" in effective:  # it would also activate a submodule that an agent has added
+        yield "submodule.active", ":(exclude)*"
+        for key in effective:
+            if key.startswith("submodule.") and key.endswith(".url"):
+                active = key.removesuffix("url") + "active"
+                yield active, effective.get(active, "true")
+
+
+def formatted(settings: Iterable[Setting]) -> bytes:
+    """Return settings as the content of a git config file."""
+    entries = []
+    for key, value in settings:
+        section, _, rest = key.partition(".")
+        subsection, _, name = rest.rpartition(".")
+        header = f"{section} {quoted(subsection)}" if subsection else section
+        entries.append(f"[{header}]\n\t{name} = {quoted(value)}\n")
+    return os.fsencode("".join(entries))
+
+
+def quoted(text: str) -> str:
+    """Quote a string for a git config file."""
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n") + '"'
+
+
+def _anchored(command: str, root: Path) -> str:
+    """Make the words of a shell command absolute that are relative paths of files in the checkout."""
+
+    def anchor(match: re.Match[str]) -> str:
+        word = match[2]
+        is_path = os.path.isfile(root / word) and ("/" in word or "." in word)
+        return _quoted_path(root / word) if is_path or word.startswith("./") else match[0]
+
+    return _RELATIVE_WORD.sub(anchor, command)
+
+
+def _quoted_path(path: Path) -> str:
+    return shlex.quote(str(path))
