@@ -123,6 +123,9 @@ def test_each_part_of_a_command_is_judged(worktree: Path) -> None:
     assert is_allowed("/bin/bash -lc 'make test'")
     assert is_allowed(["bash", "-lc", "make test"])
     assert not is_allowed("""bash -c "make '$(sh marker)'" """.strip())
+    quoted_by_codex = running("'make '\"'a'\"")
+    assert request_of(worktree, running("make 'a'"), quoted_by_codex).what == "make 'a'"
+    assert not RULES.allow(request_of(worktree, quoted_by_codex), str(worktree))
     assert is_allowed("make", cwd=str(worktree / "src"))
     assert not is_allowed("make", workdir=str(worktree.parent))
 

@@ -271,10 +271,14 @@ class Conversation:
         call.merge(tool_call)
         request = call.request(self._directory)
         async with self._one_request:
-            decision = None if self._is_cancelled else await self._decision(request)
+            decision = None
+            if not self._is_cancelled:
+                decision = ALLOW if call.is_allowed(request) else await self._decision(request)
             if decision is None and not self._is_cancelled:
                 await self._cancel()
-        if decision == REFUSE:
+        if decision == ALLOW:
+            call.allow(request)
+        elif decision == REFUSE:
             self._chunks, self._refused = [], request
         for wanted in _OPTION_KINDS.get(decision, ()):
             for option in options:

@@ -67,7 +67,7 @@ class Request(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The key of a decision about spending. Other decisions are identified by `question`."""
+        """The kind and subject of the request. Unlike `question`, it leaves out the details."""
         return f"{self.kind} {self.what}"
 
     @property

@@ -25,8 +25,9 @@ _DIRECTORY_FIELDS: Final = ("cwd", "workdir", "directory")
 _OMITTED: Final = {
     "execute": ("command", *_DIRECTORY_FIELDS, "description", "timeout", "run_in_background"),
     "fetch": ("url", "prompt", "format", "timeout"),
-    **dict.fromkeys(READS_FILES | CHANGES_FILES, (*_PATH_FIELDS, "filepath", "offset", "limit")),
+    **dict.fromkeys(READS_FILES | CHANGES_FILES, (*_PATH_FIELDS, "filepath", "parentDir", "offset", "limit")),
 }
+_OPENCODE_DIRECTORY_FIELDS: Final = frozenset(("parentDir", "directories"))
 _CODEX_MCP_FIELDS: Final = frozenset(("server", "tool", "arguments"))
 _CODEX_EDIT_TITLE: Final = "Edit files"
 
@@ -41,6 +42,7 @@ class ToolCall(Struct):
     locations: list[str] = []
     diffs: list[tuple[str, str]] = []  # each file's path and new text
     texts: list[str] = []
+    allowed: Request | None = None
 
     def merge(self, update: Any) -> None:
         """Add the fields of an ACP `tool_call`, `tool_call_update` or permission request."""
@@ -49,7 +51,7 @@ class ToolCall(Struct):
         self.title = update.title or self.title
         self.name = update.name or _name_in(update.field_meta) or self.name
         if update.raw_input is not None:
-            self.raw_input |= (
+            self._merge_input(
                 update.raw_input if isinstance(update.raw_input, dict) else {"": update.raw_input}
             )
         self.locations += [location.path for location in update.locations or ()]
@@ -57,6 +59,21 @@ class ToolCall(Struct):
         self.diffs = [(part.path, part.new_text) for part in content if part.type == "diff"] or self.diffs
         texts = [getattr(part.content, "text", "") for part in content if part.type == "content"]
         self.texts = texts or self.texts
+
+    def allow(self, request: Request) -> None:
+        """Record that a request for this call was allowed."""
+        if request.kind != "other" and _OPENCODE_DIRECTORY_FIELDS & self.raw_input.keys():
+            self.allowed = request
+
+    def is_allowed(self, request: Request) -> bool:
+        """Return True for a second request: opencode asks about a directory, then about the same action."""
+        return self.allowed is not None and self.allowed.key == request.key
+
+    def _merge_input(self, given: dict[str, Any]) -> None:
+        earlier = self.raw_input.get("command")
+        self.raw_input |= given
+        if isinstance(later := given.get("command"), str) and _words(later) == [earlier]:
+            self.raw_input["command"] = earlier  # Codex's adapter has left it quoted
 
     def request(self, worktree: str) -> Request:
         """Return the request to perform this call."""
@@ -98,6 +115,8 @@ class ToolCall(Struct):
             named += _strings(self.raw_input, _PATH_FIELDS)
         if self.name == "Glob":
             named += _strings(self.raw_input, ("pattern",))
+        if kind in READS_FILES | CHANGES_FILES and len(set(named)) > 1:  # opencode adds the file's directory
+            named = [path for path in named if path != self.raw_input.get("parentDir")]
         return tuple(dict.fromkeys(shown(resolve(root, path), root) for path in named if path))
 
     def _names_every_change(self, files: tuple[str, ...]) -> bool:
@@ -121,15 +140,19 @@ def _command(raw: Any) -> str:
     """Return a command without the system shell that the program wrapped it in."""
     argv = raw
     if isinstance(raw, str):
-        argv = []
-        with suppress(ValueError):
-            words = shlex.split(raw)
-            argv = words if shlex.join(words) == raw else []  # otherwise the outer shell may expand something
+        words = _words(raw)
+        argv = words if shlex.join(words) == raw else []  # otherwise the outer shell may expand something
     if not isinstance(argv, list) or not all(isinstance(word, str) for word in argv):
         return ""
     if len(argv) == 3 and argv[0] in _SHELLS and argv[1] in ("-c", "-lc"):
         return str(argv[2])
     return raw if isinstance(raw, str) else shlex.join(argv)
+
+
+def _words(command: str) -> list[str]:
+    with suppress(ValueError):
+        return shlex.split(command)
+    return []
 
 
 def _strings(raw: Mapping[str, Any], fields: tuple[str, ...]) -> list[str]:
