@@ -1,0 +1,100 @@
+"""Every cell of the table in docs/security.md is true, for every kind of process."""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tessera.swarm.sandbox.landlock_entry import kernel
+from tests.swarm.sandbox_probes import OUTLIVE, PROBES
+from tests.swarm.sandbox_scenario import observe
+from tests.swarm.shell_swarm import LONG, cases
+from tests.system.agents import ordinary_user
+
+ROOT = Path(__file__).parents[2]
+ABI_OF_LINUX = {"6.12+": 6, "7.1+": 9}
+SETTINGS = {
+    "none": {"enabled": False},
+    "bubblewrap": {"backend": "bubblewrap", "network": ["example.invalid"]},
+    "Landlock": {"backend": "landlock"},
+    "wrapper": {"wrapper": ["env"]},  # a wrapper that confines nothing
+}
+
+
+def table():
+    """Return the page's cells by row and column."""
+    section = (
+        (ROOT / "docs/security.md").read_text().partition("## What is enforced")[2].partition("\n## ")[0]
+    )
+    lines = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("|")]
+    (_, *columns), _, *rows = [[cell.strip() for cell in line] for line in lines]
+    return {row: dict(zip(columns, cells, strict=True)) for row, *cells in rows}
+
+
+def differences(reports, column, settings):
+    """Return the outcomes that contradict the page, and the ordinary work that failed."""
+    found = []
+    for row, cells in table().items():
+        cell = cells[column]
+        is_blocked = cell == "yes" or (cell != "no" and kernel.landlock_abi() >= ABI_OF_LINUX[cell])
+        if "`network`" in row and "network" not in settings:
+            is_blocked = False
+        elif "abstract" in row and column == "bubblewrap" and "network" in settings:
+            is_blocked = True
+        for kind, report in reports.items():
+            attempts = report["probes"][row].items()
+            found += [
+                f"{kind}: {row}: {name}: {how}" for name, how in attempts if (how == "ok") == is_blocked
+            ]
+    for kind, report in reports.items():
+        found += [f"{kind}: {need}: {how}" for need, how in report["needs"].items() if how != "ok"]
+    return "\n".join(found)
+
+
+@pytest.fixture
+def base():
+    """A short path that any user can reach. It is not in /dev/shm, which has its own probe."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        yield Path(directory)
+
+
+def test_every_row_of_the_page_has_a_probe():
+    assert sorted(table()) == sorted([*PROBES, OUTLIVE])
+    assert all(list(cells) == ["bubblewrap", "Landlock", "wrapper", "none"] for cells in table().values())
+
+
+@pytest.mark.parametrize("column", ["bubblewrap", "Landlock", *(["none", "wrapper"] if LONG else [])])
+def test_the_page_is_true_for_each_process_of_a_task(base, column):
+    assert not differences(observe(base, SETTINGS[column], lands=True), column, SETTINGS[column])
+
+
+@pytest.mark.parametrize(
+    ("column", "settings"),
+    [("none", SETTINGS["none"]), ("wrapper", SETTINGS["wrapper"]), ("bubblewrap", {"backend": "bubblewrap"})],
+)
+def test_the_page_is_true_for_a_command(base, column, settings):
+    assert not differences(observe(base, settings), column, settings)
+
+
+@cases("abi", 4, 3, 6)
+def test_the_page_is_true_for_older_kernels(base, monkeypatch, abi):
+    abi = min(abi, kernel.landlock_abi())
+    monkeypatch.setattr(kernel, "landlock_abi", lambda: abi)
+
+    assert not differences(observe(base, SETTINGS["Landlock"]), "Landlock", {})
+
+
+def test_the_page_is_true_for_an_ordinary_user(base):
+    columns = ("none", "bubblewrap", "Landlock")
+    arguments = [str(base), *(json.dumps(SETTINGS[column]) for column in columns)]
+    command = [*ordinary_user.prefix(base), sys.executable, "-m", "tests.swarm.sandbox_scenario", *arguments]
+
+    subprocess.run(command, cwd=ROOT, env={**os.environ, "HOME": str(base)}, check=True)
+
+    assert (base / "results").stat().st_uid != 0
+    for column, reports in zip(columns, json.loads((base / "results").read_text()), strict=True):
+        assert not differences(reports, column, SETTINGS[column]), column
