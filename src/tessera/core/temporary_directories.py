@@ -19,9 +19,9 @@ from tessera.core.file_lock import try_lock
 class TemporaryDirectory:
     """A private temporary directory. When used as a context manager, it is removed on exit."""
 
-    def __init__(self, prefix: str) -> None:
+    def __init__(self, prefix: str, parent: Path | None = None) -> None:
         """Create a directory whose name starts with `prefix`. Raises `OSError` if that fails."""
-        hidden = tempfile.mkdtemp(prefix=f".{prefix}")
+        hidden = tempfile.mkdtemp(prefix=f".{prefix}", dir=parent)
         self._lock: int | None = os.open(hidden, os.O_RDONLY)
         with suppress(OSError):  # on a file system without locks, `sweep` removes nothing
             try_lock(self._lock)
@@ -42,9 +42,9 @@ class TemporaryDirectory:
             self._lock = None
 
 
-def sweep(prefix: str) -> None:
+def sweep(prefix: str, parent: Path | None = None) -> None:
     """Remove abandoned temporary directories whose names start with `prefix`."""
-    for path in Path(tempfile.gettempdir()).glob(f"{prefix}*"):
+    for path in Path(parent or tempfile.gettempdir()).glob(f"{prefix}*"):
         with suppress(OSError):  # owned by another user, already removed, or not a directory
             lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             try:

@@ -12,9 +12,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from tessera.agent_programs import PROGRAMS
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.worktree_owner import git_directory_of_owner
+from tessera.swarm import config
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.swarm.git.command import GitError
@@ -28,6 +31,8 @@ from tessera.swarm.workspace import agent_settings
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.swarm.runners.checkpoint import Checkpoint
+    from tessera.swarm.workspace.workspaces import Workspaces
 
 _SESSION_ID: Final = re.compile(r"\w[\w-]*")  # it comes from the store, and must not be taken for an option
 
@@ -68,17 +73,71 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
         raise NotFound(
             f"{name} has no conversation to open: it has not started, or a live session or a command ran it"
         )
-    repository = Repository(root, say=lambda line: sys.stderr.write(f"{line}\n"))
+    repository = Repository(root, say=_say)
+    sandboxed = _sandboxed_workspaces(repository, saved)
     with _worktree_of(name, saved.worktree, repository) as worktree:
-        trust = agent_settings.trust_arguments(program.name, repository.checkout, worktree.path)
-        if code := _run([program.name, *program.fork_arguments, saved.session, *trust], worktree.path):
+        argv = [program.name, *program.fork_arguments, saved.session]
+        if sandboxed is None:
+            trust = agent_settings.trust_arguments(program.name, repository.checkout, worktree.path)
+            code = _run([*argv, *trust], worktree.path)
+        else:
+            code = _run_sandboxed(argv, sandboxed, worktree, saved)
+        if code:
             raise InvalidRequest(f"{program.name} exited with code {code}")
+
+
+def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspaces | None:
+    """Return the workspaces in which to open a conversation, or None if it needs no sandbox.
+
+    A conversation that ran in a sandbox is opened only in one, even if `swarm.toml` has changed, because the
+    agent could rewrite the program's settings.
+    """
+    from tessera.swarm.runners import program_state
+    from tessera.swarm.sandbox.sandbox import Sandbox
+    from tessera.swarm.workspace.workspaces import Workspaces
+
+    if not program_state.directory(repository, Path(saved.worktree.path).name, saved.program).is_dir():
+        return None
+    swarm = config.read(repository.root / config.FILE)
+    sandbox = Sandbox.open(replace(swarm.sandbox or config.Sandbox(), enabled=True), _say)
+    return Workspaces(repository, swarm.workspace, _say, sandbox)
+
+
+def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, saved: Checkpoint) -> int:
+    """Run a conversation's program in a sandbox, and return its exit code."""
+    from tessera.swarm import inner_terminal
+    from tessera.swarm.runners.live.launch import fork_options
+    from tessera.swarm.runners.program_access import program_access
+
+    assert workspaces.sandbox is not None
+    program, conversation = _installed(saved.program), Path(saved.worktree.path).name
+    try:
+        with program_access(
+            workspaces, worktree, saved.program, model=saved.model, conversation=conversation
+        ) as granted:
+            launcher = workspaces.launcher(worktree, granted.access)
+            argv = [program, *argv[1:], *fork_options(saved.program, worktree.path)]
+            return inner_terminal.run(launcher.command(argv, granted.env), worktree.path)
+    except OSError as error:
+        raise InvalidRequest(f"cannot start {saved.program} in the sandbox: {error}") from error
+    finally:
+        workspaces.sandbox.backend.release(worktree.path)
+
+
+def _installed(program: str) -> str:
+    """Return the path of a program. Raise `InvalidRequest` if it is not installed."""
+    if (path := shutil.which(program)) is None:
+        raise InvalidRequest(f"{program} is not installed, or not in the PATH")
+    return path
+
+
+def _say(line: str) -> None:
+    sys.stderr.write(f"{line}\n")
 
 
 def _run(command: list[str], directory: Path) -> int:
     """Run a program in the foreground of this terminal, and return its exit code."""
-    if shutil.which(command[0]) is None:
-        raise InvalidRequest(f"{command[0]} is not installed, or not in the PATH")
+    _installed(command[0])
     env = {name: value for name, value in os.environ.items() if name not in TMUX_VARIABLES}
     with suppress(KeyboardInterrupt):
         return subprocess.call(command, cwd=directory, env={**env, "PWD": str(directory)})  # noqa: S603

@@ -159,7 +159,7 @@ def run(
             os.write(2, f"tessera: cannot run {command[0]}: {error.strerror}\n".encode())
             os._exit(127)
     os.close(slave)
-    with _raw_terminal(), _signals(pid, master):
+    with raw_terminal(), _signals(pid, master):
         Wrapper(master, terminal, service, runtime, plain=plain, allow_shell=allow_shell).loop()
     service.end()
     code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
@@ -282,7 +282,7 @@ def _reset_signals() -> None:
 
 
 @contextlib.contextmanager
-def _raw_terminal() -> Iterator[None]:
+def raw_terminal() -> Iterator[None]:
     """Put the wrapper's own terminal, if any, in raw mode so that all keys reach the command."""
     if not os.isatty(0):
         yield

@@ -25,6 +25,13 @@ SETUP = "echo ${TESSERA_TASK_ID:-start} $TESSERA_PORT_0 >> setup.log"
 MODELS = {"claude": "chosen", "codex": "chosen", "opencode": "scripted/scripted"}
 
 
+def set_sandbox(home: Home, settings: str) -> None:
+    """Replace the `[sandbox]` section of the project's swarm.toml."""
+    config = home.project / "swarm.toml"
+    others = re.sub(r"(?m)^\[sandbox\].*\n(?:(?!\[).*\n)*", "", config.read_text())
+    config.write_text(f"{others}\n[sandbox]\n{settings}\n")
+
+
 class Swarm:
     """`tessera up` with one live session."""
 
@@ -74,7 +81,7 @@ class Swarm:
 
 
 class LiveScenes:
-    """Base class for one agent program's live session tests, which share a swarm."""
+    """Base class for one agent program's live session tests without a sandbox, which share a swarm."""
 
     program: ClassVar[str]
 
@@ -89,6 +96,7 @@ class LiveScenes:
         )
         try:
             home.run("tessera", "init", "--agent", cls.program, "--count", "1", "--live", "--setup", SETUP)
+            set_sandbox(home, "enabled = false")
             home.trust_private_clone()
             config = home.project / "swarm.toml"
             model_line = f'[[agents]]\nmodel = "{MODELS[cls.program]}"\n'
@@ -157,7 +165,9 @@ class LiveScenes:
         """
 
         def script() -> Steps:
-            yield next(COMMANDS[swarm.program]())
+            call = next(COMMANDS[swarm.program]())  # with `cp`, which no default rule allows
+            copy = {"cmd" if swarm.program == "codex" else "command": "cp /dev/null asked"}
+            yield Call(call.tool, {**call.arguments, **copy})
             yield Say("Ran it.\nDONE")
 
         screen = Terminal(swarm.home)

@@ -20,8 +20,9 @@ def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
     for block in swarm.agents:
         if block.live:
             from tessera.swarm.runners.live import session
+            from tessera.swarm.sandbox.sandbox import Sandbox
 
-            session.check(block.runs)
+            session.check(block.runs, Sandbox.open(swarm.sandbox, say))
         elif block.program is not None:
             for name in (block.program, *(one.program for one in block.fallback if one.program)):
                 program(name, say)

@@ -63,6 +63,22 @@ def end_scope(worktree: Path, scope: str, also: Collection[str] = ()) -> None:
     _end(lambda: [*in_scope(worktree, scope), *filter(is_alive, also)])
 
 
+def detached_from(leader: int) -> set[str]:
+    """Return the identities of a session leader's descendants that have started sessions of their own."""
+    found = set()
+    with suppress(psutil.Error):
+        for process in psutil.Process(leader).children(recursive=True):
+            with suppress(OSError):
+                if os.getsid(process.pid) != leader:
+                    found.add(_identity(process.pid))
+    return set(filter(is_alive, found))
+
+
+def end_detached_from(leader: int, spared: Collection[str]) -> None:
+    """Terminate the processes that `detached_from` returns, except those with the identities in `spared`."""
+    _end(lambda: list(detached_from(leader).difference(spared)))
+
+
 def end_of_worktree(worktree: Path | str) -> None:
     """Terminate all processes of a worktree except its servers, regardless of their owner."""
     _end(lambda: _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) != SERVERS))

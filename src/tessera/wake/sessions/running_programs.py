@@ -4,20 +4,42 @@ from __future__ import annotations
 
 import functools
 import os
+import sys
 from collections.abc import Iterable
 from contextlib import suppress
+from pathlib import Path
 
 import psutil
 
 
 def processes(program: str) -> list[psutil.Process]:
-    """Return the current user's processes with the given name."""
+    """Return the current user's processes with the given name, except those in a sandbox."""
     found = []
     for process in psutil.process_iter():
         with suppress(psutil.Error):
-            if process.name() == program and process.uids().real == os.getuid():
+            if process.name() == program and process.uids().real == os.getuid() and not _is_confined(process):
                 found.append(process)
     return found
+
+
+def _is_confined(process: psutil.Process) -> bool:
+    """Return True if a process is in a Linux sandbox that this process is not in.
+
+    Delivering a wake would run its executable or use its files, and so let it act outside the sandbox.
+    """
+    if sys.platform != "linux":
+        return False
+    own, other = Path("/proc/self"), Path(f"/proc/{process.pid}")
+    try:
+        has_own_pids = (other / "ns/pid").readlink() != (own / "ns/pid").readlink()
+        return has_own_pids or (_is_restricted(other) and not _is_restricted(own))
+    except OSError:
+        return True
+
+
+def _is_restricted(process: Path) -> bool:
+    """Return True if a process has given up gaining privileges, which every sandbox requires."""
+    return b"\nNoNewPrivs:\t1" in (process / "status").read_bytes()
 
 
 def listener(port: int, among: Iterable[psutil.Process]) -> psutil.Process | None:

@@ -127,7 +127,7 @@ class LiveHandler(TaskHandler):
         approvals: Approvals,
     ) -> str | Request | None:
         session, task = self._session, LiveTask(self._session, context, self._settings)
-        answer = None
+        answer, earlier_commands = None, await asyncio.to_thread(session.commands)
         try:
             if not await task.begin(prompt):
                 await _sleep(context, self._poll_seconds)
@@ -147,6 +147,7 @@ class LiveHandler(TaskHandler):
             raise
         finally:
             await asyncio.to_thread(task.end, is_finished=answer is not None)
+            await asyncio.to_thread(session.end_commands, earlier_commands)
 
 
 async def _sleep(context: Context, seconds: float) -> None:

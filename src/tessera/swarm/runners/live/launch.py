@@ -13,9 +13,10 @@ from typing import Any, Final
 
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
-from tessera.agent_programs.opencode import OPENCODE
+from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.runners.live import claude_hook
+from tessera.swarm.runners import program_settings
+from tessera.swarm.runners.live import claude_hook, own_modules
 from tessera.swarm.runners.live.claude import STATUS_LINE
 from tessera.swarm.runners.permissions import TOOL_SERVER
 from tessera.swarm.workspace import agent_settings
@@ -26,7 +27,6 @@ GREETING: Final = (
     " Tessera wake in brackets. Follow the instructions in each of them."
 )
 _CODEX_SANDBOX: Final = "workspace-write"
-_OPENCODE_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"
 
 Command = tuple[list[str], dict[str, str]]  # a command line and its additional environment variables
 
@@ -41,22 +41,30 @@ class LaunchOptions:
     worktree: Path
     caches: Sequence[str]  # directories outside the worktree that builds write to
     tools: Sequence[str]  # the command of the MCP server
-    tools_env: Mapping[str, str]
+    environ: Mapping[str, str]  # the user's variables
     allow: Sequence[str]
     mode: str | None
     model: str | None
+    is_sandboxed: bool  # in Tessera's sandbox, where nothing needs permission
 
 
 def _claude(options: LaunchOptions) -> Command:
     """Return a command with Tessera's tools and a hook that applies the `allow` rules."""
-    hook = [sys.executable, "-P", "-m", claude_hook.__name__, str(options.worktree), *options.allow]
+    if options.is_sandboxed:  # the user's `ask` rules apply in every mode, so the hook is still needed
+        python, mode = own_modules.command(claude_hook.__name__), options.mode or "bypassPermissions"
+    else:
+        python, mode = [sys.executable, "-P", "-m", claude_hook.__name__], options.mode or "default"
+    allowed = ["all"] if options.is_sandboxed and mode != "plan" else options.allow
+    hook = [*python, str(options.worktree), *allowed]
     status_line = shlex.quote(str(options.output / STATUS_LINE))
     settings: dict[str, Any] = {
         "hooks": {"PermissionRequest": [{"hooks": [{"type": "command", "command": shlex.join(hook)}]}]},
         "statusLine": {"type": "command", "command": f"cat > {status_line}"},
         "disabledMcpjsonServers": ["tessera"],  # added by `tessera mcp install`; it would cause a prompt
     }
-    server = {"command": options.tools[0], "args": options.tools[1:], "env": options.tools_env}
+    if options.is_sandboxed:  # otherwise a session that bypasses permissions holds each wake for review
+        settings |= {"crossSessionInbound": "accept", **CLAUDE.sandbox_settings}
+    server = {"command": options.tools[0], "args": options.tools[1:]}
     tools = options.scratch / "tools.json"
     tools.write_text(json.dumps({"mcpServers": {TOOL_SERVER: server}}))
     return [
@@ -66,7 +74,7 @@ def _claude(options: LaunchOptions) -> Command:
         "--mcp-config",
         str(tools),
         "--permission-mode",
-        options.mode or "default",
+        mode,
         "--append-system-prompt",
         GREETING,
         *CLAUDE.model_arguments(options.model),
@@ -81,35 +89,51 @@ def _codex(options: LaunchOptions) -> Command:
     server = {
         "command": options.tools[0],
         "args": options.tools[1:],
-        "env_vars": list(options.tools_env),
         "default_tools_approval_mode": "approve",
     }
     table = ", ".join(f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in server.items())
-    sandbox = options.mode or _CODEX_SANDBOX
-    writable = options.caches if sandbox == _CODEX_SANDBOX else ()
+    if options.is_sandboxed:
+        permissions = _codex_in_sandbox(options.worktree, options.mode)
+    else:
+        permissions = ["--sandbox", options.mode or _CODEX_SANDBOX]
+        permissions += agent_settings.trust_arguments(CODEX.name, options.checkout, options.worktree)
+    writable = options.caches if _CODEX_SANDBOX in permissions else ()
     return [
         "codex",
         "--no-daemon",
-        "--sandbox",
-        sandbox,
         *(f"--add-dir={directory}" for directory in writable),
         "--config",
         f"mcp_servers.{TOOL_SERVER}={{{table}}}",
         *CODEX.model_arguments(options.model),
-        *agent_settings.trust_arguments(CODEX.name, options.checkout, options.worktree),
+        *permissions,
         f"{GREETING} For now, only say that you are ready.",
-    ], dict(options.tools_env)
+    ], {}
+
+
+def _codex_in_sandbox(worktree: Path, mode: str | None) -> list[str]:
+    """Return the options that make one run of Codex trust the worktree, and rely on Tessera's sandbox."""
+    trust = f'projects={{{json.dumps(str(worktree), ensure_ascii=False)} = {{trust_level = "trusted"}}}}'
+    return ["--sandbox", mode or "danger-full-access", "--ask-for-approval", "never", "--config", trust]
+
+
+def fork_options(program: str, worktree: Path) -> list[str]:
+    """Return the options that a program needs to open a copy of a conversation in a sandbox."""
+    return _codex_in_sandbox(worktree, None) if program == CODEX.name else []
 
 
 def _opencode(options: LaunchOptions) -> Command:
     """Return a command with Tessera's tools, and a password that keeps other users off the server."""
     password = os.environ.setdefault(SERVER_KEY, os.urandom(16).hex())
-    settings = json.loads(os.environ.get(_OPENCODE_SETTINGS) or "{}")
-    server = {"type": "local", "command": options.tools, "environment": options.tools_env}
+    env = dict(options.environ)
+    if not options.is_sandboxed:
+        env |= program_settings.asking_opencode(env, options.checkout.root, TOOL_SERVER, options.mode)
+    settings = program_settings.parse(env.get(INLINE_SETTINGS, ""))
+    server = {"type": "local", "command": options.tools}
     settings.setdefault("mcp", {})[TOOL_SERVER] = server
     agent = ("--agent", options.mode) if options.mode else ()
-    command = ["opencode", "--port", "0", *agent, *OPENCODE.model_arguments(options.model)]
-    return command, {_OPENCODE_SETTINGS: json.dumps(settings), SERVER_KEY: password}
+    approve = ("--auto",) if options.is_sandboxed else ()
+    command = ["opencode", "--port", "0", *approve, *agent, *OPENCODE.model_arguments(options.model)]
+    return command, {INLINE_SETTINGS: json.dumps(settings), SERVER_KEY: password}
 
 
 COMMANDS: Final[Mapping[str, Callable[[LaunchOptions], Command]]] = {

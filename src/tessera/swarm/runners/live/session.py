@@ -6,7 +6,8 @@ import asyncio
 import hashlib
 import shutil
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import ExitStack, closing
 from typing import Final
 
 from tessera import agent_programs
@@ -14,15 +15,20 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.swarm.git.command import GitError
+from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.runners.handler import SCRATCH_PREFIX, Settings
-from tessera.swarm.runners.live import listing
+from tessera.swarm.runners.live import listing, own_modules
 from tessera.swarm.runners.live.activity import Activity
 from tessera.swarm.runners.live.inbox import Inbox
 from tessera.swarm.runners.live.launch import COMMANDS, LaunchOptions
+from tessera.swarm.runners.live.relay_client import RelayClient, RelayError
 from tessera.swarm.runners.live.terminal import Terminal
+from tessera.swarm.runners.program_access import program_access, user_environment
 from tessera.swarm.runners.tools import ToolSocket
+from tessera.swarm.sandbox.policy import Access
+from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace import caches, strays
 from tessera.swarm.workspace.workspaces import SetupFailed
 from tessera.wake import message_text
@@ -35,13 +41,18 @@ _NOT_INHERITED: Final = (
 )
 
 
-def check(program: str) -> None:
+def check(program: str, sandbox: Sandbox | None = None) -> None:
     """Raise `InvalidRequest` if a program cannot run as a live session on this machine."""
     if program not in COMMANDS:
         raise InvalidRequest(f"{program!r} cannot be a live session: use one of {', '.join(COMMANDS)}")
     for needed in (program, "tmux"):
         if shutil.which(needed) is None:
             raise InvalidRequest(f"{needed} is not installed, or not in the PATH: a live session needs it")
+    if sandbox is not None and not sandbox.backend.isolates_sockets():
+        raise InvalidRequest(
+            f"live sessions cannot run in the {sandbox.backend.name} sandbox on this machine, because the"
+            " agent could run commands outside through tmux: use bubblewrap, or remove `live = true`"
+        )
 
 
 class LiveSession:
@@ -57,7 +68,7 @@ class LiveSession:
         spec, repository = settings.spec, settings.repository
         assert spec.agents is not None
         self.program = spec.agents.runs
-        check(self.program)
+        check(self.program, settings.workspaces.sandbox)
         self.name = name_of(spec.name.partition("@")[0])
         if any(entry.name == self.name for entry in listing.entries(repository.root)):
             raise InvalidRequest(
@@ -69,7 +80,8 @@ class LiveSession:
         self._settings = settings
         self._scratch = TemporaryDirectory(SCRATCH_PREFIX)
         self.scratch = self._scratch.path
-        self.terminal = Terminal(self.scratch, settings.runtime)
+        is_sandboxed = settings.workspaces.sandbox is not None
+        self.terminal = Terminal(self.scratch, settings.runtime, is_sandboxed=is_sandboxed)
         self.tools = ToolSocket(self.scratch)
         self._options = LaunchOptions(
             checkout=repository.checkout,
@@ -78,12 +90,14 @@ class LiveSession:
             worktree=self.worktree.path,
             caches=list(caches.environment(repository.clone.state, spec.workspace.caches).values()),
             tools=self.tools.command,
-            tools_env={},
+            environ=user_environment(settings.workspaces),
             allow=spec.agents.allow,
             mode=spec.agents.mode,
             model=spec.agents.model,
+            is_sandboxed=is_sandboxed,
         )
-        self._inbox: Inbox | None = None
+        self._inbox: Inbox | RelayClient | None = None
+        self._run = ExitStack()  # what is held while the program runs
         self._search_at_us = 0
         self._polling = threading.Lock()
         repository.checkout.control_path()
@@ -98,7 +112,7 @@ class LiveSession:
         """Start the program in a new, prepared worktree.
 
         Raises:
-            InvalidRequest: The worktree cannot be created, or tmux does not work.
+            InvalidRequest: The worktree cannot be created, or tmux or the program cannot start.
             Stopped: `should_stop` returned True while the setup command ran.
         """
         settings = self._settings
@@ -110,14 +124,23 @@ class LiveSession:
         except SetupFailed as failure:  # it is tried again for each task, and blocks the task if it fails
             settings.say(f"warning: {self.name}: {failure}")
         self.activity = Activity()
-        shutil.rmtree(self._options.output, ignore_errors=True)
-        self._options.output.mkdir(exist_ok=True)
-        (program, *arguments), program_env = COMMANDS[self.program](self._options)
-        launcher = settings.workspaces.launcher(self.worktree, self.tools.access)
-        env |= program_env | self.tools.environment(launcher, settings.store_env)
-        command = [shutil.which(program) or program, *arguments]
-        self.terminal.start(self.name, command, launcher, env, unset=_NOT_INHERITED)
-        self._inbox = Inbox(self.program, self._options.output, self.terminal.pid)
+        try:
+            self._launch(env)
+        except OSError as error:
+            raise InvalidRequest(f"cannot start {self.program}: {error}") from error
+
+    def commands(self) -> set[str]:
+        """Return the identities of the running processes that the agent has started in a sandbox.
+
+        Programs run each command in a new session. What stays in the terminal's session, such as an MCP
+        server, belongs to the program.
+        """
+        return strays.detached_from(self.terminal.pid) if self._options.is_sandboxed else set()
+
+    def end_commands(self, spared: Collection[str]) -> None:
+        """Terminate the processes that `commands` returns, except the `spared` ones."""
+        if self._options.is_sandboxed and self.terminal.is_running:
+            strays.end_detached_from(self.terminal.pid, spared)
 
     def poll(self, *, search: bool = False) -> Activity:
         """Return the session's current activity. Its status is "unknown" until the program is ready.
@@ -128,10 +151,15 @@ class LiveSession:
             now_us = self._settings.runtime.elapsed_us()
             if search := search or now_us >= self._search_at_us:
                 self._search_at_us = now_us + SEARCH_SECONDS * SECOND_US
-            if (inbox := self._inbox) is None:
-                self.activity.status = "unknown"
-            else:
-                self.activity = inbox.poll(self.terminal, search)
+            try:
+                if (inbox := self._inbox) is not None:
+                    self.activity = inbox.poll(self.terminal, search)
+                    return self.activity
+            except RelayError as error:
+                self.terminal.await_exit()
+                if self._inbox is inbox and not self.terminal.has_quit():
+                    self._settings.say(f"warning: {self.name}: {error}")
+            self.activity.status = "unknown"
             return self.activity
 
     async def wake(self, text: str) -> str | None:
@@ -155,9 +183,10 @@ class LiveSession:
 
     def stop(self) -> None:
         """Terminate the program and every process that it started."""
-        self.terminal.close()
-        self._settings.workspaces.launcher(self.worktree).end_processes()
         self._inbox = None
+        with self._run.pop_all():
+            self.terminal.close()
+            self._settings.workspaces.launcher(self.worktree).end_processes()
 
     def close(self) -> None:
         """Stop the program and remove its worktree. Uncommitted files are saved on a branch."""
@@ -166,7 +195,27 @@ class LiveSession:
             self._remove_worktree()
         finally:
             self.tools.close()
+            self.terminal.remove()
             self._scratch.remove()
+
+    def _launch(self, env: dict[str, str]) -> None:
+        """Start the program in the terminal. In a sandbox, it runs under the relay."""
+        settings, options = self._settings, self._options
+        remove_tree(options.output)
+        options.output.mkdir()
+        granted = self._run.enter_context(
+            program_access(settings.workspaces, self.worktree, self.program, model=options.model)
+        )
+        access = own_modules.ACCESS + Access(read=(self.scratch,), write=(options.output,))
+        launcher = settings.workspaces.launcher(self.worktree, granted.access + self.tools.access + access)
+        (program, *arguments), program_env = COMMANDS[self.program](options)
+        env = {**env, **granted.env, **program_env, **self.tools.environment(launcher, settings.store_env)}
+        argv, relay = [shutil.which(program) or program, *arguments], None
+        if options.is_sandboxed:
+            relay = self._run.enter_context(closing(RelayClient(self.scratch / "inbox", settings.runtime)))
+            argv = relay.command(self.program, options.output, argv)
+        self.terminal.start(self.name, argv, launcher, env, unset=_NOT_INHERITED)
+        self._inbox = relay or Inbox(self.program, options.output, self.terminal.pid)
 
     def _register(self) -> None:
         worker, socket = self._settings.spec.name, str(self.terminal.socket)

@@ -1,7 +1,12 @@
-"""The terminal of a live session: a private tmux server that exits with this process."""
+"""The terminal of a live session: a private tmux server that exits with this process.
+
+The server runs commands for anything that connects to its socket. So it runs outside the sandbox, with its
+socket where no sandbox can see it, and only the program in its pane is confined.
+"""
 
 from __future__ import annotations
 
+import os
 import shlex
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -11,6 +16,8 @@ from typing import Final
 from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
+from tessera.core.temporary_directories import TemporaryDirectory, sweep
+from tessera.swarm.git.state_directory import state_home
 from tessera.swarm.workspace import strays
 from tessera.swarm.workspace.launcher import Launcher
 from tessera.wake.processes import started
@@ -23,22 +30,38 @@ set -g remain-on-exit on
 set -g mouse on
 set -g history-limit 20000
 set -s escape-time 10
+set -gq allow-passthrough off
 set -g status-left-length 60
 set -g status-right-length 60
 set -g status-right "F12 or Ctrl-b d: detach (the agent keeps running) "
 bind -n F12 detach-client
 """
+# A sandbox ignores SIGHUP, and lives as long as any process in it. Killing its process group ends them all.
+_IN_SANDBOX: Final = """\
+trap 'kill -s KILL 0' HUP TERM
+trap '' INT QUIT
+exec 3<&0
+{{ {run} || echo "Exit code $?"; }} <&3 3<&- &
+wait
+kill -s KILL 0
+"""
+_PREFIX: Final = "terminal."
 
 
 class Terminal:
-    """Runs one program in a detached tmux session."""
+    """Runs one program at a time in a detached tmux session. Call `remove` when done."""
 
-    def __init__(self, directory: Path, runtime: Runtime) -> None:
-        """`directory` holds the socket, so it must be private and have a short path."""
-        self.socket = directory / "tmux"
+    def __init__(self, scratch: Path, runtime: Runtime, *, is_sandboxed: bool) -> None:
+        """`scratch` must be private and have a short path. Without a sandbox, it holds the socket."""
+        self._hidden: TemporaryDirectory | None = None
+        if is_sandboxed:
+            state_home().mkdir(parents=True, exist_ok=True)
+            sweep(_PREFIX, state_home())
+            self._hidden = TemporaryDirectory(_PREFIX, state_home())
+        self._directory = scratch if self._hidden is None else self._hidden.path
+        self.socket = self._directory / "tmux"
         self.pid = 0  # of the shell that waits for the program
-        self._directory = directory
-        self._quit_marker = directory / "quit"
+        self._quit_marker = self._directory / "quit"
         self._runtime = runtime
         self._server: ChildProcess | None = None
         self._start_time: str | None = None
@@ -46,39 +69,61 @@ class Terminal:
     def start(
         self,
         name: str,
-        command: Sequence[str],
+        argv: Sequence[str],
         launcher: Launcher,
         env: Mapping[str, str],
         unset: Sequence[str],
     ) -> None:
         """Start the server and the program, with the variables in `env` and without those in `unset`.
 
-        Raise `InvalidRequest` if tmux does not work.
+        Raises:
+            InvalidRequest: tmux does not work.
+            OSError: The launcher cannot run the program.
         """
-        config, script = self._directory / "tmux.conf", self._directory / "start"
-        config.write_text(_CONFIG)
-        directory, marker = shlex.quote(str(launcher.worktree.path)), shlex.quote(str(self._quit_marker))
-        script.write_text(f"cd {directory} && {shlex.join(command)} && : > {marker}\n")
+        server = self._start_server()
+        own = {"TERM": self._tmux("show-options", "-gv", "default-terminal"), "TERM_PROGRAM": "tmux"}
+        if self._hidden is None:
+            own |= {"TMUX": f"{self.socket},{server.pid},0", "TMUX_PANE": "%0"}
+        command = launcher.command(argv, {**own, **env})
+        variables = {key: value for key, value in command.env.items() if key not in unset}
+        script = self._write_script(command.argv, variables, launcher.worktree.path)
         self._quit_marker.unlink(missing_ok=True)
+        options = ("-dEP", "-s", name, "-x", "160", "-y", "48", "-F", "#{pane_pid}")
+        pid = self._tmux("new-session", *options, "env", "-i", "/bin/sh", str(script))
+        if not pid.isdigit():
+            raise InvalidRequest(
+                f"tmux did not start: a live session needs version 3.2 or newer, and the path {self.socket}"
+                " must not be longer than 100 bytes"
+            )
+        self.pid = int(pid)
+        self._start_time = started(self.pid)
+
+    def _start_server(self) -> ChildProcess:
+        config = self._directory / "tmux.conf"
+        config.write_text(_CONFIG)
         self.socket.unlink(missing_ok=True)
-        removals = [word for variable in (*TMUX_VARIABLES, *unset) for word in ("-u", variable)]
-        self._server = server = launcher.start(
-            ["env", *removals, "tmux", "-u", "-D", "-S", str(self.socket), "-f", str(config)],
-            env=env,
+        self._server = server = ChildProcess(
+            ["tmux", "-u", "-D", "-S", str(self.socket), "-f", str(config)],
+            env={name: value for name, value in os.environ.items() if name not in TMUX_VARIABLES},
             stdout=subprocess.DEVNULL,
         )
         while not server.has_exited() and not self._tmux("show-options", "-s", "escape-time"):
             self._runtime.sleep(POLL_SECONDS)
-        size = ("-x", "160", "-y", "48")
-        # Tmux gives a session the PATH of the client that creates it, not that of the server.
-        path = f"PATH={launcher.environment(env).get('PATH', '')}"
-        pid = self._tmux(
-            "new-session", "-dEP", "-s", name, *size, "-F", "#{pane_pid}", "env", path, "/bin/sh", str(script)
-        )
-        if not pid.isdigit():
-            raise InvalidRequest("tmux did not start: a live session needs version 3.2 or newer")
-        self.pid = int(pid)
-        self._start_time = started(self.pid)
+        return server
+
+    def _write_script(self, argv: Sequence[str], env: Mapping[str, str], directory: Path) -> Path:
+        """Write the pane's script, which deletes itself. It keeps secret variables off command lines."""
+        exports = [
+            f"export {name}={shlex.quote(value)}"
+            for name, value in env.items()
+            if name.isascii() and name.isidentifier()
+        ]
+        marker = shlex.quote(str(self._quit_marker))
+        run = f"cd {shlex.quote(str(directory))} && {shlex.join(argv)} && : > {marker}"
+        lines = ['command -p rm "$0"', *exports, run if self._hidden is None else _IN_SANDBOX.format(run=run)]
+        script = self._directory / "start"
+        script.write_bytes(os.fsencode("\n".join([*lines, ""])))
+        return script
 
     @property
     def is_running(self) -> bool:
@@ -86,6 +131,14 @@ class Terminal:
         if self._server is None or self._server.has_exited():
             return False
         return self._start_time is not None and started(self.pid) == self._start_time
+
+    def await_exit(self) -> None:
+        """Give the program a moment to exit, and `close` the terminal if it does not."""
+        for _ in range(round(strays.GRACE_SECONDS / POLL_SECONDS)):
+            if not self.is_running:
+                return
+            self._runtime.sleep(POLL_SECONDS)
+        self.close()
 
     def has_quit(self) -> bool:
         """Return True if the program exited with code 0, as it does when the user quits it."""
@@ -109,6 +162,12 @@ class Terminal:
         server, self._server = self._server, None
         if server is not None:
             server.stop(strays.GRACE_SECONDS)
+
+    def remove(self) -> None:
+        """Stop the server, and delete its files."""
+        self.close()
+        if self._hidden is not None:
+            self._hidden.remove()
 
     def _tmux(self, *args: str) -> str:
         """Run a tmux command and return its output, which is empty if the server is not running."""

@@ -1,0 +1,31 @@
+"""Run one of Tessera's modules inside a sandbox, where the home directory and `PYTHONPATH` are different."""
+
+from __future__ import annotations
+
+import os
+import site
+import sys
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+import tessera
+from tessera.swarm.sandbox.backend import PYTHON
+from tessera.swarm.sandbox.policy import Access
+
+_SEARCH_PATH: Final = (
+    *(Path(file).parents[1] for file in (tessera.__file__, msgspec.__file__)),  # editable or per-user
+    *map(Path, site.getsitepackages()),
+)
+_RUN: Final = (
+    "import runpy, sys; sys.path += sys.argv.pop(1).split(':');"
+    " runpy.run_module(sys.argv.pop(1), run_name='__main__')"
+)
+
+ACCESS: Final = Access(read=(Path(PYTHON[0]), Path(sys.base_prefix), *_SEARCH_PATH))
+
+
+def command(module: str) -> list[str]:
+    """Return the equivalent of `python -m module` for a sandbox that has `ACCESS`."""
+    return [*PYTHON, "-c", _RUN, os.pathsep.join(map(str, _SEARCH_PATH)), module]

@@ -1,0 +1,106 @@
+"""The worker's side of the connection to a sandboxed session's relay (see `relay.py`).
+
+The worker only listens, so it never connects to anything that the agent could have replaced. The agent can
+take over the relay, so responses are limited in size and time, and checked.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.swarm.runners.live import own_modules, relay
+from tessera.swarm.runners.live.activity import Activity, Screen
+from tessera.swarm.runners.live.inbox import NO_CONVERSATION
+
+RESPONSE_SECONDS: Final = 60.0
+RESPONSE_BYTES_MAX: Final = 4 * 2**20
+REASON_CHARS_MAX: Final = 200
+
+
+class RelayError(Exception):
+    """The relay has exited, or has sent no valid response in time. The connection is closed."""
+
+
+class RelayClient:
+    """An `Inbox` whose work is done in a sandbox. Call `close` when done."""
+
+    def __init__(self, address: Path, runtime: Runtime) -> None:
+        """Listen at `address`, in a directory that the sandbox can read but not write."""
+        self._address = address
+        self._runtime = runtime
+        self._lock = threading.Lock()
+        self._connection: socket.socket | None = None
+        address.unlink(missing_ok=True)
+        self._listener = socket.socket(socket.AF_UNIX)
+        self._listener.bind(str(address))
+        self._listener.listen()
+        self._listener.setblocking(False)
+
+    def command(self, program: str, output: Path, argv: Sequence[str]) -> list[str]:
+        """Return the command that runs `argv` under the relay."""
+        return [*own_modules.command(relay.__name__), str(self._address), str(output), program, *argv]
+
+    def poll(self, screen: Screen, search: bool) -> Activity:
+        """Return the program's activity. Raise `RelayError` if the relay fails."""
+        if not self._accept():
+            return Activity()
+        report = self._call(relay.Poll(search, screen.title(), screen.is_drawn()), relay.Report)
+        return Activity(**{**msgspec.structs.asdict(report), "tokens": Counter(report.tokens)})
+
+    def deliver(self, wake: str, message: str) -> str | None:
+        """Deliver a wake. Return None if it was accepted, or else the reason."""
+        try:
+            reason: str | None = (
+                self._call(relay.Deliver(wake, message), str | None) if self._accept() else NO_CONVERSATION
+            )
+        except RelayError as error:
+            return str(error)
+        return reason and repr(reason[:REASON_CHARS_MAX])
+
+    def close(self) -> None:
+        """Close the connection, which also interrupts a call in another thread."""
+        self._listener.close()
+        if self._connection is not None:
+            with suppress(OSError):
+                self._connection.shutdown(socket.SHUT_RDWR)
+            self._connection.close()
+
+    def _accept(self) -> bool:
+        """Return True if the relay has connected. It does so before the agent starts, so it is the first."""
+        with self._lock, suppress(OSError):
+            if self._connection is None:
+                self._connection = self._listener.accept()[0]
+                self._listener.close()
+        return self._connection is not None
+
+    def _call(self, request: object, response_type: Any) -> Any:
+        assert self._connection is not None
+        with self._lock:
+            try:
+                self._connection.settimeout(RESPONSE_SECONDS)
+                self._connection.sendall(msgspec.json.encode(request) + b"\n")
+                return msgspec.json.decode(self._receive(self._connection), type=response_type)
+            except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
+                self.close()
+                raise RelayError(f"lost the connection to the session's sandbox: {error}") from error
+
+    def _receive(self, connection: socket.socket) -> bytearray:
+        deadline_us = self._runtime.elapsed_us() + RESPONSE_SECONDS * SECOND_US
+        line = bytearray()
+        while not line.endswith(b"\n"):
+            if len(line) > RESPONSE_BYTES_MAX or self._runtime.elapsed_us() > deadline_us:
+                raise OSError("its response is too long")
+            if not (data := connection.recv(2**16)):
+                raise OSError("it has exited")
+            line += data
+        return line
