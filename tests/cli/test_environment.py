@@ -42,6 +42,14 @@ def test_every_variable_that_is_read_is_known() -> None:
     name = re.compile(r"\bTESSERA_([A-Z][A-Z\d_]+)\b")
     named = {found for path in sources for found in name.findall(path.read_text())}
 
-    examples = {"KEY_2", "PORT_", "PORT_0", "PORT_1", "CACHE_", "CACHE_NAME"}  # of names with a variable part
+    examples = {
+        "KEY_2",
+        "PORT_",
+        "PORT_0",
+        "PORT_1",
+        "CACHE_",
+        "CACHE_NAME",
+        "DEFERRED_",
+    }  # with a variable part
 
     assert named - every_name() == examples, "add it to OTHERS in cli/common/environment.py"

@@ -204,13 +204,18 @@ def test_a_requeued_task_keeps_only_its_permissions(project: Project) -> None:
     assert list(map(Approvals(store, store.requeue("a")).decision, requests)) == ["allow", None, None]
 
 
-def test_subtasks_share_their_parents_budget(project: Project) -> None:
+def test_subtasks_share_their_parents_budget_in_a_sandbox(project: Project) -> None:
     store = project.store
     project.task("a")
     lease = store.claim("fixes", "w")
     record_job(store, lease, AgentRun("session", "model", cost_usd=3), ok=True)
-    first, second = store.split("a", lease.fencing_token, [{"brief": {}}, {"brief": {}, "after": [0]}])
-    with worker_for(project, Agents(command="echo Done.", task_usd=2), []) as worker:
+    children = [{"brief": {}}, {"brief": {}, "after": [0]}, {"brief": {}, "after": [1]}]
+    unconfined, first, second = store.split("a", lease.fencing_token, children)
+    agents = Agents(command="echo Done.", task_usd=2)
+    with worker_for(project, agents, []) as worker:
+        worker.run_once()
+    assert store.task(unconfined).state == "done"
+    with worker_for(project, agents, [], sandbox=config.Sandbox()) as worker:
         worker.run_once()
         (question,) = store.questions(first).questions
         assert question.question == "May the agent spend more than 2.00 USD on this task?"

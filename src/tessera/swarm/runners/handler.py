@@ -173,7 +173,8 @@ class TaskHandler(ABC):
     async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
         if saved.answer is not None:
             return await asyncio.to_thread(self._finish, context, saved, worktree, saved.answer)
-        used, approvals = await asyncio.to_thread(_account_of, context, self._budget(saved))
+        is_shared = self._workspaces.sandbox is not None and self._budget(saved) != TaskBudget()
+        used, approvals = await asyncio.to_thread(_account_of, context, is_shared)
         over_budget = self._budget(saved).question(approvals.spending, used)
         if over_budget is not None and approvals.decision(over_budget) == REFUSE:
             raise Failed(f"a person has refused to spend {over_budget.what}")
@@ -242,10 +243,13 @@ class TaskHandler(ABC):
         return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
 
 
-def _account_of(context: Context, budget: TaskBudget) -> tuple[Used, Approvals]:
-    """Return what has been spent of a task's budget, and what people have approved."""
+def _account_of(context: Context, is_shared: bool) -> tuple[Used, Approvals]:
+    """Return what has been spent of a task's budget, and what people have approved.
+
+    Subtasks share a budget only in a sandbox, so that a `swarm.toml` without one keeps its meaning.
+    """
     store, task_id = context.store, context.lease.task_id
-    relatives = [] if budget == TaskBudget() else budget_relatives(store, task_id)
+    relatives = budget_relatives(store, task_id) if is_shared else []
     costs = [used_by(store, member) for member in (task_id, *relatives)]
     used = Used(sum(cost.usd for cost in costs), sum(cost.tokens for cost in costs))
     return used, Approvals(store, task_id, relatives)
