@@ -242,18 +242,23 @@ def test_tasks_with_the_same_cause_share_a_row(store: Tessera, enqueue, url: str
 
 
 @pytest.mark.parametrize(
-    ("schema", "typed", "answer"), [("boolean", "Yes", True), ("boolean", "n", False), ("string", "no", "no")]
+    ("schema", "hint", "typed", "answer"),
+    [
+        ({"type": "boolean"}, "yes or no", "Yes", True),
+        ({"type": "boolean"}, "yes or no", "n", False),
+        ({"enum": ["always", "no"]}, "always, no", "no", "no"),
+    ],
 )
 def test_yes_and_no_follow_the_answer_schema(
-    store: Tessera, enqueue, url: str, start_top, schema: str, typed: str, answer: object
+    store: Tessera, enqueue, url: str, start_top, schema: object, hint: str, typed: str, answer: object
 ) -> None:
     """Yes and no are booleans only if the question asks for one."""
     store.define_queue("q", heartbeat_seconds=60)
-    store.ask(enqueue(), store.claim("q", "ann").fencing_token, "Publish?", answer_schema={"type": schema})
+    store.ask(enqueue(), store.claim("q", "ann").fencing_token, "Publish?", answer_schema=schema)
     top = start_top(url)
     top.until("> asks")
     top.press("a")
-    top.until("Your answer")
+    top.until(f"Your answer ({hint};")
     top.press(f"{typed}\r")
     top.until("Answered")
     assert store.questions().questions[0].answer == answer

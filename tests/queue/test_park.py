@@ -40,6 +40,18 @@ def test_the_full_response(harness: StoreHarness, lease: Lease) -> None:
     assert harness.store.claim("q", "w") is None
 
 
+def test_an_identical_open_question_becomes_the_parks(harness: StoreHarness, lease: Lease) -> None:
+    """A question that differs, or that is already answered, is left alone."""
+    store, schema = harness.store, {"enum": ["yes", "no"]}
+    store.answer(store.ask("t", 1, "Which?", answer_schema=schema).question_id, "no")
+    store.ask("t", 1, "Another?", answer_schema=schema)
+    asked = store.ask("t", 1, "Which?", answer_schema=schema)
+    store.park("t", 1, "Which?", input_schema=schema)
+    assert [question.park for question in store.questions("t").questions] == [None, None, 1]
+    store.answer(asked.question_id, "yes")
+    assert [given.input for given in harness.claim().inputs] == ["yes"]
+
+
 def test_park_event(harness: StoreHarness) -> None:
     """One event names the ended lease, the key and the park's number, but not the reason."""
     key = harness.key()

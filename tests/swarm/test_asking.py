@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tessera.queue.models import Question
-from tessera.swarm.config import Agents
+from tessera.swarm.config import Agents, Sandbox
+from tessera.swarm.runners.permissions import Request
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
@@ -85,7 +86,7 @@ def test_a_late_answer_resumes_the_task(project: Project) -> None:
 
 
 def test_an_answer_is_not_used_after_the_lease_has_ended(project: Project, tmp_path: Path) -> None:
-    """Another worker's agent continues with the question that is still open."""
+    """The answer applies to the agent of the next lease instead."""
     runs = tmp_path / "runs"
     project.task("a", f"run echo $TESSERA_FENCING_TOKEN >> {runs}")
     with worker_for(project, WAITING, []) as worker, ThreadPoolExecutor(1) as pool:
@@ -101,6 +102,36 @@ def test_an_answer_is_not_used_after_the_lease_has_ended(project: Project, tmp_p
 
     work_once(project)
     assert runs.read_text() == f"{project.store.task('a').fencing_token}\n"
+
+
+def test_the_question_of_a_killed_worker_is_not_repeated(project: Project) -> None:
+    project.task("a", COPY)
+    lease, request = project.store.claim("fixes", "killed"), Request("execute", "cp README copy")
+    assert lease is not None
+    asked = project.store.ask("a", lease.fencing_token, request.question, answer_schema=request.answer_schema)
+    project.store.release("a", lease.fencing_token)
+    work_once(project, wait_seconds=0.01)
+    (question,) = project.store.questions("a").questions
+    assert (question.question_id, question.park) == (asked.question_id, 1)
+
+
+def test_nothing_needs_approval_in_a_sandbox(project: Project, tmp_path: Path) -> None:
+    project.task("a", COPY)
+    sandbox = Sandbox(
+        read=(str(Path(__file__).parent),), write=(str(tmp_path / "sessions"),), env=("SCRIPTED_*",)
+    )
+    with worker_for(project, Agents(AGENT, answer_wait_seconds=0), [], sandbox=sandbox) as worker:
+        worker.run(once=True)
+    assert [output["files"] for output in project.outputs("a")] == [["copy"]]
+
+
+def test_an_error_while_deciding_fails_the_attempt(project: Project) -> None:
+    """The file for a long request cannot be written."""
+    project.task("a", f"run sh {'x' * 9_000}")
+    with worker_for(project, WAITING, []) as worker:
+        (project.state / "requests").touch()
+        worker.run(once=True)
+    assert project.outputs("a")[0].startswith("cannot decide on a permission request: FileExistsError")
 
 
 def test_an_unknown_protocol_version_is_refused(project: Project) -> None:

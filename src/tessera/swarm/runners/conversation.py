@@ -37,7 +37,9 @@ _OPTION_KINDS: Final[Mapping[str | None, tuple[str, ...]]] = {  # in order of pr
     REFUSE: ("reject_once", "reject_always"),
 }
 
-Decide = Callable[[Request], Awaitable[str | None]]  # returns ALLOW, REFUSE, or None if nobody has answered
+Decide = Callable[
+    [Request], Awaitable[str | None]
+]  # returns ALLOW, REFUSE, or None if there is no answer yet
 Progress = Callable[[str | None, float | None], None]
 
 
@@ -84,7 +86,8 @@ class Conversation:
         self._calls: defaultdict[str, ToolCall] = defaultdict(ToolCall)  # the unfinished ones, by id
         self._one_request = asyncio.Lock()
         self._deciding: asyncio.Future[str | None] | None = None
-        self._refused: Request | None = None  # until the agent carries on
+        self._refused: Request | None = None  # until the agent continues
+        self._failure: BaseException | None = None  # of `decide`; the library would send it to the program
         self._chunks: list[str] = []  # of the agent's latest message
         self._message_id: str | None = None
         self._can_resume = self._can_load = False
@@ -211,6 +214,8 @@ class Conversation:
             turn = await self._prompt(
                 f"A person has refused what you asked for: {refused.what}\n\nContinue the task without it."
             )
+        if self._failure is not None:
+            raise TurnFailed(f"cannot decide on a permission request: {self._failure!r}") from self._failure
         return turn
 
     async def _prompt(self, prompt: str) -> Turn:
@@ -294,7 +299,9 @@ class Conversation:
             await asyncio.wait({deciding})
         finally:
             deciding.cancel()
-        return None if self._is_cancelled else deciding.result()
+        if not deciding.cancelled():
+            self._failure = deciding.exception()
+        return None if self._is_cancelled or self._failure else deciding.result()
 
     async def session_update(self, session_id: str, update: Any, **_: Any) -> None:
         """Track the agent's messages, progress and usage."""
