@@ -84,7 +84,7 @@ class Worktree:
             if (self.git_dir / COMPLETE).exists():
                 self._exchange.synchronize()
         except OSError as error:
-            raise GitError(f"cannot update the repository of the worktree {self.path}: {error}") from error
+            raise GitError(f"cannot access the repository of the worktree {self.path}: {error}") from error
 
     def configure(self, *, is_sandboxed: bool) -> None:
         """Give the worktree's commands the user's git settings. In a sandbox they get no credentials."""
@@ -98,7 +98,7 @@ class Worktree:
         self.agent.refresh(keep=filter(None, [self._exchange.branch_ref()]))
 
     def discard_agent(self) -> None:
-        """Delete the agent's repository with all its settings and commits. No process may be using it."""
+        """Remove the agent's repository with all its settings and commits. No process may be using it."""
         (self.git_dir / exchange.RECORD).unlink(missing_ok=True)
         for directory in (self.agent.path, self.agent.provided, self.git_dir / exchange.QUARANTINE):
             state_directory.remove_tree(directory)
