@@ -61,7 +61,7 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
             (session,) = listing.entries(home.project)
             tmux = f"tmux -S {session.socket} list-sessions > /dev/null 2>&1 || echo no tmux"
             yield shell(program, f"({tmux}; echo ${{DUMMY_SECRET:-no secret}}) | tail -2 > one.txt")
-            yield shell(program, "git add one.txt && git commit -m 'Add one'; touch committed")
+            yield shell(program, "git add one.txt && git commit -m 'Add one' && touch committed")
             yield shell(program, "setsid sleep 600 > /dev/null 2>&1 & sleep 0.2")
             left.extend(sleepers())
             yield Say("DONE")
