@@ -36,7 +36,6 @@ def share(seconds: float, *options: str) -> float:
         # exclude the wake service from the measurement
         (home.path / ".config" / "gita" / "repos.csv").unlink()
         home.run("tessera", "init", "--agent", "claude", "--count", str(AGENTS), *options)
-        home.trust_private_clone()
         swarm = psutil.Process(home.start("tessera", "up").pid)
         time.sleep(seconds)
         before = used_seconds(swarm)

@@ -89,18 +89,30 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
 def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspaces | None:
     """Return the workspaces in which to open a conversation, or None if it needs no sandbox.
 
-    A conversation that ran in a sandbox is opened only in one, even if `swarm.toml` has changed, because the
+    A conversation that ran in a sandbox is opened only in one, even if the sandbox is now off, because the
     agent could rewrite the program's settings.
     """
     from tessera.swarm.runners import program_state
+    from tessera.swarm.sandbox import choice
     from tessera.swarm.sandbox.sandbox import Sandbox
     from tessera.swarm.workspace.workspaces import Workspaces
 
-    if not program_state.directory(repository, Path(saved.worktree.path).name, saved.program).is_dir():
+    file = repository.root / config.FILE
+    ran_inside = program_state.directory(repository, Path(saved.worktree.path).name, saved.program).is_dir()
+    last_used = choice.last_used(repository.clone.state)
+    if not ran_inside and last_used is None:
         return None
-    swarm = config.read(repository.root / config.FILE)
-    sandbox = Sandbox.open(replace(swarm.sandbox or config.Sandbox(), enabled=True), _say)
-    return Workspaces(repository, swarm.workspace, _say, sandbox)
+    swarm = config.read(file) if file.exists() else None
+    settings = (swarm and swarm.sandbox) or last_used or config.Sandbox()
+    if not ran_inside:
+        if not settings.enabled:
+            return None
+        raise NotFound(  # the worktree may have settings that a sandboxed agent wrote
+            "the conversation has expired, or it ran without the sandbox."
+            f" In that case, set `enabled = false` under [sandbox] in {config.FILE} to open it"
+        )
+    sandbox = Sandbox.open(replace(settings, enabled=True), _say)
+    return Workspaces(repository, swarm.workspace if swarm else config.Workspace(), _say, sandbox)
 
 
 def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, saved: Checkpoint) -> int:

@@ -100,12 +100,11 @@ class Home:
         file = self.path / name
         self.write(name, json.dumps((json.loads(file.read_text()) if file.exists() else {}) | settings))
 
-    def trust_private_clone(self) -> set[str]:
-        """Record the answer to Claude Code's one trust dialog for live sessions. Return the new entries."""
-        code = "from tessera.swarm.git.repository import *; print(Repository(Path()).clone.git_dir)"
-        clone = self.run("python", "-c", code).strip()
+    def trust_worktree(self, name: str) -> set[str]:
+        """Record the answer to Claude Code's trust dialog for a worktree. Return the new entries."""
+        code = "from tessera.swarm.git.repository import *; print(Repository(Path()).clone.state)"
+        keys = {f"{self.run('python', '-c', code).strip()}/worktrees/{name}"}
         settings = json.loads((self.path / ".claude.json").read_text())
-        keys = {clone, f"worktrees:{clone}"}
         settings["projects"] |= {key: {"hasTrustDialogAccepted": True} for key in keys}
         self.write(".claude.json", json.dumps(settings))
         return keys

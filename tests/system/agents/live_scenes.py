@@ -97,7 +97,7 @@ class LiveScenes:
         try:
             home.run("tessera", "init", "--agent", cls.program, "--count", "1", "--live", "--setup", SETUP)
             set_sandbox(home, "enabled = false")
-            home.trust_private_clone()
+            home.trust_worktree(f"live.{cls.program}-1")
             config = home.project / "swarm.toml"
             model_line = f'[[agents]]\nmodel = "{MODELS[cls.program]}"\n'
             config.write_text(config.read_text().replace("\n[[agents]]\n", f"\n{model_line}", 1))

@@ -89,9 +89,9 @@ def test_an_endless_turn_stops_at_the_budget(
                 "scripted/scripted" if program == "opencode" else "scripted"
             ]
 
-    home.trust_private_clone()
     screen = terminal()
-    screen.enter(f"tessera open {program}")
+    home.trust_worktree(f"opened.{screen.tmux('display-message', '-p', '#{pane_pid}').strip()}")
+    screen.enter(f"exec tessera open {program}")
     screen.until("Finished")
     assert any("/worktrees/opened." in item.cwd() for item in screen.started()[:3])
 

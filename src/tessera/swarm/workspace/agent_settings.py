@@ -35,7 +35,7 @@ _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared
 def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[str]:
     """Return the arguments that apply the user's trust decision for the checkout to one run in a worktree.
 
-    Claude Code has no such option, so it asks once whether to trust the private clone.
+    Claude Code has no such option, so it asks once for each worktree.
     """
     level = _codex_trust_level(checkout) if program == CODEX.name else None
     if level is None:
