@@ -162,6 +162,7 @@ def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
     assert project.git("cat-file", "blob", f"{output['commit']}:new.secret").startswith("\0GITCRYPT\0")
 
 
+@long_only
 def test_without_a_sandbox_an_agent_can_fetch_push_and_stash(project: Project, origin: Path) -> None:
     repository, worktree = begin(project)
 
@@ -229,6 +230,7 @@ def test_an_interrupted_exchange_loses_no_commit(project: Project) -> None:
     assert project.git("log", "--format=%s", "main..tessera/a/1").split() == ["Third", "Second", "First"]
 
 
+@long_only
 def test_a_worktree_that_shared_the_clone_continues(project: Project, tmp_path: Path) -> None:
     """Its agent keeps its commits, index and settings. Those settings no longer apply to Tessera."""
     repository, worktree = begin(project)
