@@ -181,3 +181,13 @@ def test_a_plain_command_that_runs_a_known_program_gets_its_key_and_login(projec
     with draining(project, config.Agents(command="codex exec"), sandbox=config.Sandbox()):
         pass
     assert project.outputs("a")[0]["answer"] == 'the-key { "tokens": { "access_token": "the-login" } }'
+
+
+def test_personal_instructions_stay_readable_while_other_tasks_start(project, workspaces):
+    project.write("CLAUDE.local.md", "instructions")
+    worktree, file = begin(workspaces, "a"), workspaces.repository.clone.state / "CLAUDE.md"
+    workspaces.prepare(worktree)
+    with program_access(workspaces, worktree, "claude") as granted, file.open() as exposed:
+        workspaces.prepare(begin(workspaces, "b"))
+        assert os.path.samestat(os.fstat(exposed.fileno()), file.stat())
+        assert run(workspaces, worktree, granted, "cat ../../CLAUDE.md") == "instructions"

@@ -22,7 +22,7 @@ MODELS = {
 }
 
 
-@pytest.mark.parametrize("program", MODELS if IS_LONG else ["claude", "codex"])
+@pytest.mark.parametrize("program", MODELS if IS_LONG else ["codex"])  # test_sandbox.py covers the others
 def test_requests_name_the_configured_model(home: Home, model: Model, program: str) -> None:
     """The checkpoint and the job record the model of the request, even if the setting is an alias."""
     setting, requested = MODELS[program]

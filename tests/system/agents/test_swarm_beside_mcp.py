@@ -9,6 +9,7 @@ import pytest
 
 import tessera
 from tessera.testing import serving
+from tests.swarm.shell_swarm import LONG
 from tests.system.agents import project_settings
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
@@ -26,11 +27,12 @@ def own_home() -> Iterator[Home]:
     model.close()
 
 
-@pytest.mark.parametrize("agent", ["claude --live", "codex --live", "claude", "codex"])
+@pytest.mark.parametrize("agent", ["claude --live", "codex --live", *(["claude", "codex"] if LONG else [])])
 def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_path: Path, agent: str) -> None:
     """The installed MCP entry does not replace the task's tools or cause an error or a prompt.
 
     The checkout's settings apply in the worktree. Only a live Claude Code needs the user's trust again.
+    test_sandbox.py checks the same settings in a sandbox.
     """
     home, program = own_home, agent.split()[0]
     files = ["local.txt", "shared.txt"] if program == "claude" else []
@@ -47,7 +49,7 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
     )
     with serving(tmp_path / "other.db") as other, tessera.open(str(home.project / "tessera.db")) as store:
         home.run("tessera", "mcp", "install", program, "--store", other.url, "--yes")
-        home.run("tessera", "init", "--count", "1", "--agent", *agent.split())
+        home.run("tessera", "init", "--no-sandbox", "--count", "1", "--agent", *agent.split())
         trusted = home.trust_worktree("live.claude-1") if agent == "claude --live" else set()
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={}, task_id="one")

@@ -178,6 +178,6 @@ def _replace(file: Path, content: bytes) -> None:
     """Write a file that only the user can read, since it may hold API keys. Remove it if it is empty."""
     if not content:
         file.unlink(missing_ok=True)
-        return
-    with atomic_write(file, sync=False) as output:
-        output.write(content)
+    elif content != _read(file):  # running sandboxes lose access to a file that is replaced
+        with atomic_write(file, sync=False) as output:
+            output.write(content)
