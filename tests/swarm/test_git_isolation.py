@@ -69,7 +69,7 @@ def begin(project: Project) -> tuple[Repository, Worktree]:
     return repository, repository.worktrees.begin("a", 1, repository.local_target())[0]
 
 
-@pytest.mark.parametrize("is_sandboxed", [False, True])
+@cases("is_sandboxed", False, True)
 def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is_sandboxed: bool) -> None:
     """The user's own filter and merge driver still run, in the version that the checkout has."""
     (outside := tmp_path / "outside").mkdir()
