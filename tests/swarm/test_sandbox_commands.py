@@ -113,3 +113,15 @@ def test_private_homes_follow_the_settings(
         workspaces = Workspaces.open(repository, config.Workspace(), config.Sandbox(read=read), print)
         assert workspaces.launcher(worktree).run("cat ~/.npmrc", timeout=60).ok == bool(read)
         assert Checker(repository, workspaces).run(repository.local_target()) is None
+
+
+def test_a_change_to_the_sandboxs_settings_lands_only_with_approval(project, swarm):
+    swarm.sandbox = {"write": [str(project.path.with_name("scripts"))]}
+    swarm.task("a", "printf '[sandbox]\\nenabled = false\\n' > swarm.toml; echo .env > .worktreeinclude")
+    swarm.drain(into="main")
+    assert not (project.path / "swarm.toml").exists()
+    (question,) = project.store.questions(open=True).questions
+    assert question.question.endswith("what the sandbox allows: .worktreeinclude, swarm.toml")
+    project.store.answer(question.question_id, "allow")
+    swarm.land(into="main")
+    assert (project.path / "swarm.toml").exists()

@@ -28,7 +28,7 @@ from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.outcomes import Landed, NeedsChanges, Outcome, Postponed
 from tessera.swarm.landing.pipeline import Candidate
-from tessera.swarm.landing.stages import hold_foreign_commits
+from tessera.swarm.landing.stages import hold_for_approval
 from tessera.swarm.landing.turns import Turns
 from tessera.worker import Failed, Stopped
 
@@ -195,7 +195,7 @@ class MergeQueue:
         Bisection and retries reuse earlier commits, so these are merged and signed only once.
         """
         git, work = self._repository.clone.git, candidate.work
-        if held := hold_foreign_commits(git, candidate, base.commit, self._repository.target):
+        if held := hold_for_approval(self._repository, candidate, base.commit):
             return held
         if (tip, work.commit) not in self._merged:
             if provenance.landed_as(git, work.commit, tip, *work.bases):

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
+from tessera.swarm import config
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
@@ -15,6 +17,10 @@ from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.runners.earlier_work import missing
 from tessera.swarm.runners.permissions import ALLOW
 from tessera.swarm.runners.work import stored_output, work_in
+from tessera.swarm.sandbox import choice
+from tessera.swarm.workspace import included_files
+
+_SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout
 
 
 @dataclass(frozen=True)
@@ -36,13 +42,16 @@ class FetchWork:
         raise Blocked(Kind.REMOTE, missing(repository, work))
 
 
-def hold_foreign_commits(git: Git, candidate: Candidate, base: str, target: str) -> Outcome | None:
+def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -> Outcome | None:
     """Ask a person if commits that are not meant for the target would land with the work.
 
     That happens when the work started on another branch, the target was rewritten, or the landing of a
     dependency was cancelled. The merge queue applies this each time it merges, since all of these can happen
     while a branch waits.
+
+    Also ask if the work changes the settings that confine its agent.
     """
+    git, target = repository.clone.git, repository.target
     work, answers = candidate.work, candidate.context.lease.inputs
     if answers and answers[-1].input == ALLOW:
         return None
@@ -52,11 +61,25 @@ def hold_foreign_commits(git: Git, candidate: Candidate, base: str, target: str)
         reasons.append(f"It started from commits that would land with it:\n{foreign}")
     if cancelled := _cancelled_work(git, candidate, base):
         reasons.append(f"It includes work whose landing was cancelled: {', '.join(cancelled)}")
+    if choice.last_used(repository.clone.state) and (files := _changed_settings(git, base, work.commit)):
+        reasons.append(f"It changes files that decide what the sandbox allows: {', '.join(files)}")
     if not reasons:
         return None
     if answers:
         return Refused(work.branch, "a person has refused it")
     return NeedsApproval(f"May {work.branch} land in {target}? " + "\n".join(reasons))
+
+
+def _changed_settings(git: Git, base: str, commit: str) -> list[str]:
+    """Return the files with settings of the sandbox that merging a commit into `base` could change."""
+
+    def changed_since(start: str) -> set[str]:
+        return set(git.fields("diff-tree", "-z", "--name-only", start, commit, "--", *_SANDBOX_SETTINGS))
+
+    if not (different := changed_since(base)):
+        return []
+    forks = git.text("merge-base", "--all", base, commit, exit_codes=(0, 1)).split()
+    return sorted(different & {name for fork in forks for name in changed_since(fork)})
 
 
 def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
