@@ -11,6 +11,7 @@ from pathlib import Path
 
 import psutil
 
+from tessera.agent_programs import PROGRAMS
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import state_home
@@ -91,6 +92,8 @@ class SandboxLauncher(Launcher):
         git_read, git_write = self.worktree.sandbox_paths()
         shared = caches.directories(self._repository.clone.state, self._settings.caches)
         private = [real_home, checkout.root, *(real_home / name for name in toolchains.CREDENTIALS)]
+        parts = (part for known in PROGRAMS.values() for part in known.directories if part.logins)
+        private += [part.path(os.environ).absolute() for part in parts]  # they also hold conversations
         rules = (
             (Mode.READ, [*tools, *program]),
             (Mode.HIDDEN, [*private, *toolchains.system_secrets()]),

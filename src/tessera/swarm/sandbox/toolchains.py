@@ -50,6 +50,7 @@ CREDENTIALS: Final = (
     *(".ssh", ".gnupg", ".netrc", ".git-credentials", ".aws", ".azure", ".kube", ".docker", ".pgpass"),
     *(".config/gcloud", ".config/gh", ".config/glab-cli", ".config/tea", ".config/git/credentials"),
     *(".npmrc", ".pypirc", ".cargo/credentials", ".cargo/credentials.toml", ".local/share/keyrings"),
+    ".claude.json",
 )
 _PREFIX_SIGNS: Final = ("lib", "libexec", "pyvenv.cfg", "conda-meta")
 _SYSTEM_PROGRAMS: Final = ("/usr/bin", "/usr/sbin", "/bin", "/sbin")
