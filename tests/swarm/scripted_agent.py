@@ -51,7 +51,8 @@ def spend(session: str, usd: float) -> None:
 
 def may_run(session: str, command: str) -> str:
     """Request permission to run a command, and return `yes`, `no` or `cancelled`."""
-    call: dict[str, Any] = {"toolCallId": f"c{next(_ids)}", "kind": "execute"}
+    kind = "switch_mode" if command == ": leave the mode" else "execute"
+    call: dict[str, Any] = {"toolCallId": f"c{next(_ids)}", "kind": kind}
     if command:
         call |= {"title": command, "rawInput": {"command": command}}
     request_id = f"p{next(_ids)}"

@@ -140,3 +140,17 @@ def test_an_unknown_protocol_version_is_refused(project: Project) -> None:
     output = invoke(project, "work", "fixes", "--worker", "w", "--agent", AGENT, "--once", code=1)
     assert "uses version 2 of the Agent Client Protocol" in output
     assert project.store.task("a").failures == 0
+
+
+def test_a_read_only_mode_is_left_only_with_approval_in_a_sandbox(project: Project, tmp_path: Path) -> None:
+    """Without the `mode`, none of these steps would need approval."""
+    project.task("a", "run grep -q . README", "run touch refused", "run : leave the mode", COPY)
+    sandbox = Sandbox(
+        read=(str(Path(__file__).parent),), write=(str(tmp_path / "sessions"),), env=("SCRIPTED_*",)
+    )
+    with draining(project, Agents(AGENT, mode="plan", answer_wait_seconds=600), sandbox=sandbox):
+        for text, answer in (("touch refused", "refuse"), ("leave the mode", "allow")):
+            question = open_question(project)
+            assert text in question.question
+            project.store.answer(question.question_id, answer)
+    assert project.outputs("a")[0]["files"] == ["copy"]

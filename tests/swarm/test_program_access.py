@@ -13,7 +13,8 @@ from tessera.swarm.runners import program_state
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace.workspaces import Workspaces
-from tests.swarm.in_process import draining
+from tessera.worker import Unfit
+from tests.swarm.in_process import draining, worker_for
 from tests.system.agents.waiting import until
 
 KEYS = (
@@ -191,3 +192,33 @@ def test_personal_instructions_stay_readable_while_other_tasks_start(project, wo
         workspaces.prepare(begin(workspaces, "b"))
         assert os.path.samestat(os.fstat(exposed.fileno()), file.stat())
         assert run(workspaces, worktree, granted, "cat ../../CLAUDE.md") == "instructions"
+
+
+def test_a_readable_home_reveals_no_login_or_conversation(project, home):
+    secrets = [".claude/.credentials.json", ".claude/projects/talk", ".claude.json", ".codex/auth.json"]
+    for name in (*secrets, ".local/share/opencode/auth.json"):
+        write(home / name, "a secret ")
+    write(home / "notes", "notes")
+    write(home / ".claude/skills/own", " and a skill")
+    sandbox = Sandbox.open(config.Sandbox(read=("~",)), print)
+    workspaces = Workspaces(Repository(project.path), config.Workspace(), print, sandbox)
+    worktree = begin(workspaces, "a")
+    command = f"cd {home}; cat {' '.join(secrets)} .local/share/*/* notes ~/.claude/skills/own 2> /dev/null"
+    with program_access(workspaces, worktree, "claude") as granted:
+        assert run(workspaces, worktree, granted, command) == "notes and a skill"
+
+
+def test_opencode_can_read_its_usage_plugin_and_keeps_its_settings(project, home, monkeypatch):
+    """The program reports what it finds, and exits."""
+    script = """echo "$OPENCODE_CONFIG_CONTENT" | tee /dev/stderr | grep -o '/[^:"]*[.]js' | xargs head -c0"""
+    write(home / "bin/opencode", f"#!/bin/sh\n{script} && echo readable >&2").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{home}/bin:{os.environ['PATH']}")
+    workspace = config.Workspace(env={"OPENCODE_CONFIG_CONTENT": '{"theme": "mine", /* a comment */}'})
+    project.task("a")
+    with (
+        worker_for(
+            project, config.Agents("opencode"), [], sandbox=config.Sandbox(), workspace=workspace
+        ) as worker,
+        pytest.raises(Unfit, match=r'(?s)"theme": "mine".*\nreadable'),
+    ):
+        worker.run(once=True)

@@ -29,16 +29,19 @@ from tessera.swarm.runners.handler import (
 )
 from tessera.swarm.runners.opencode_usage import with_usage_plugin
 from tessera.swarm.runners.permission_requests.asking import Asker
-from tessera.swarm.runners.permissions import ALLOW, Request, Rules
+from tessera.swarm.runners.permissions import ALL, READ_ONLY_MODES, Request, Rules
+from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.runners.programs import Program, program_for
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used, used_by
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.turn_usage import TurnUsage
+from tessera.swarm.sandbox.policy import Access
 from tessera.worker import Context, Failed, Unfit
 from tessera.worker.command_handler import lease_environment
 
 RESERVED_SECONDS: Final = 60.0  # at the end of a lease, for stopping the agent and releasing the task
 USAGE_INTERVAL_SECONDS: Final = 2.0  # the least time between two records of a turn's usage
+_READING: Final = ("read", "search", "fetch")  # a sandbox limits these
 
 
 @dataclass(frozen=True)
@@ -47,6 +50,7 @@ class Agent:
 
     program: Program
     rules: Rules
+    mode_rules: Rules | None  # for a read-only `mode`
     budget: TaskBudget
     answer_wait_seconds: float
 
@@ -61,11 +65,16 @@ class AcpHandler(TaskHandler):
         """Raise `InvalidRequest` if a program, including a fallback, is not installed."""
         super().__init__(settings)
         self._agents: dict[Choice, Agent] = {}
+        is_sandboxed = self._workspaces.sandbox is not None
         for block in (self._block, *settings.spec.resumes):
-            rules, budget = Rules(block.allow), TaskBudget(block.task_usd, block.task_tokens)
+            rules = Rules([ALL] if is_sandboxed else block.allow)
+            read_only = Rules([*block.allow, *(_READING if is_sandboxed else ())], read_only=True)
+            budget = TaskBudget(block.task_usd, block.task_tokens)
             for choice in choices_of(block):
                 program = program_for(choice, self._workspaces, settings.say)
-                self._agents.setdefault(choice, Agent(program, rules, budget, block.answer_wait_seconds))
+                mode_rules = read_only if choice.mode in READ_ONLY_MODES else None
+                agent = Agent(program, rules, mode_rules, budget, block.answer_wait_seconds)
+                self._agents.setdefault(choice, agent)
 
     def _agent(self, saved: Checkpoint) -> Agent:
         choice = self._chooser.choice_of(saved)
@@ -96,6 +105,7 @@ class AcpHandler(TaskHandler):
             worktree,
             self._repository.clone.state / "requests",
             agent.rules,
+            agent.mode_rules,
             approvals,
             agent.answer_wait_seconds,
             partial(self._announce, context),
@@ -109,11 +119,12 @@ class AcpHandler(TaskHandler):
                 launcher = self._workspaces.launcher(worktree)
                 env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
                 env |= lease_environment(context.lease)
-                program = with_usage_plugin(agent.program, scratch)
+                program = with_usage_plugin(agent.program, scratch, user_environment(self._workspaces))
+                access = Access(read=(scratch,))  # has the tools and the plugin
                 conversation = Conversation(
                     agent.program,
-                    AcpProcess(program, self._workspaces, worktree, env, scratch / "stderr", tools.access),
-                    asker.decide if self._workspaces.sandbox is None else _allow,
+                    AcpProcess(program, self._workspaces, worktree, env, scratch / "stderr", access),
+                    asker.decide,
                     lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
                     usage,
                 )
@@ -168,11 +179,6 @@ class AcpHandler(TaskHandler):
         )
         await conversation.configure()
         return is_resumed
-
-
-async def _allow(request: Request) -> str:
-    """Allow any request of an agent that a sandbox confines."""
-    return ALLOW
 
 
 async def _run_turn(conversation: Conversation, context: Context, prompt: str, job: ModelJob) -> Turn | None:

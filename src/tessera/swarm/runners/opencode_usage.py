@@ -8,28 +8,28 @@ the same connection, so this works in any sandbox, and the worker reads none of 
 from __future__ import annotations
 
 import json
-import os
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.agent_programs.opencode import OPENCODE
+from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
+from tessera.swarm.runners import program_settings
 from tessera.swarm.runners.programs import Program
 
-_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"
 _PLUGIN: Final = Path(__file__).with_suffix(".js")
 # Before it loads any plugin, opencode tries to install an npm package that this one does not need. Without a
 # network, the retries take minutes.
 _NO_RETRIES: Final = {"npm_config_fetch_retries": "0"}
 
 
-def with_usage_plugin(program: Program, scratch: Path) -> Program:
+def with_usage_plugin(program: Program, scratch: Path, environ: Mapping[str, str]) -> Program:
     """Return opencode with the plugin, which is copied to `scratch`. Return other programs unchanged."""
     if program.name != OPENCODE.name:
         return program
-    settings = json.loads(program.env.get(_SETTINGS) or os.environ.get(_SETTINGS) or "{}")
+    settings = program_settings.parse({**environ, **program.env}.get(INLINE_SETTINGS, ""))
     plugin = Path(shutil.copy(_PLUGIN, scratch))
     settings["plugin"] = [*settings.get("plugin", ()), plugin.as_uri()]
-    return replace(program, env={**program.env, **_NO_RETRIES, _SETTINGS: json.dumps(settings)})
+    return replace(program, env={**program.env, **_NO_RETRIES, INLINE_SETTINGS: json.dumps(settings)})

@@ -38,6 +38,7 @@ KINDS: Final = (
 )
 READS_FILES: Final = frozenset(("read", "search"))
 CHANGES_FILES: Final = frozenset(("edit", "delete", "move"))
+READ_ONLY_MODES: Final = frozenset(("plan", "read-only"))
 _VERBS: Final = {"execute": "run", "other": "do", "switch_mode": "do"}
 _SHELL_SYNTAX: Final = re.compile(r"[;&|<>`$\n]")
 _TITLE_VERB: Final = re.compile(r"^(?:Edit|Fetch|Write) ")  # earlier releases matched a tool call's title
@@ -96,8 +97,12 @@ class Rules:
     that matches one of the user's rules, such as `execute git *`.
     """
 
-    def __init__(self, allowed: Sequence[str] = ()) -> None:
-        """Parse the user's rules. Raise `ValueError` if one is invalid."""
+    def __init__(self, allowed: Sequence[str] = (), *, read_only: bool = False) -> None:
+        """Parse the user's rules. Raise `ValueError` if one is invalid.
+
+        With `read_only`, a change in the worktree needs a rule too.
+        """
+        self._read_only = read_only
         self._rules = [_parse_rule(rule) for rule in allowed]
 
     def allow(self, request: Request, worktree: str) -> bool:
@@ -123,7 +128,8 @@ class Rules:
         return [pattern for kind, pattern in self._rules if kind in (ALL, *kinds)]
 
     def _may_use(self, kind: str, path: Path, root: Path) -> bool:
-        if paths.needs_no_approval(path, root, writes=kind in CHANGES_FILES):
+        writes = kind in CHANGES_FILES
+        if not (writes and self._read_only) and paths.needs_no_approval(path, root, writes):
             return True
         name = paths.shown(path, root)
         for given in self._patterns(kind, "read" if kind in READS_FILES else "edit"):

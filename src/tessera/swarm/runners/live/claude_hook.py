@@ -11,7 +11,7 @@ import sys
 from typing import Final
 
 from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
-from tessera.swarm.runners.permissions import Rules
+from tessera.swarm.runners.permissions import READ_ONLY_MODES, Rules
 
 _KINDS: Final = {
     "Read": "read",
@@ -37,7 +37,8 @@ def main(worktree: str, *allowed: str) -> None:
     tool, arguments = event["tool_name"], event["tool_input"]
     directory = {"cwd": event["cwd"]} if tool == "Bash" and "cwd" in event else {}
     call = ToolCall(_KINDS.get(tool, "other"), name=tool, raw_input=arguments | directory)
-    if tool != _QUESTION_TOOL and Rules(allowed).allow(call.request(worktree), worktree):
+    rules = Rules(allowed, read_only=event.get("permission_mode") in READ_ONLY_MODES)
+    if tool != _QUESTION_TOOL and rules.allow(call.request(worktree), worktree):
         json.dump(_ALLOWED, sys.stdout)
 
 

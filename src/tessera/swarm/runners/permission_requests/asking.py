@@ -39,15 +39,20 @@ class Asker:
         worktree: Worktree,
         long_requests: Path,
         rules: Rules,
+        mode_rules: Rules | None,
         approvals: Approvals,
         wait_seconds: float,
         announce: Callable[[Request], object],
     ) -> None:
-        """`long_requests` is a directory for those that fit in no question. `announce` reports a question."""
+        """`long_requests` is a directory for those that fit in no question. `announce` reports a question.
+
+        `mode_rules` replace `rules` until the agent is allowed to leave its mode.
+        """
         self._context = context
         self._worktree = worktree
         self._long_requests = long_requests
         self._rules = rules
+        self._mode_rules = mode_rules
         self._approvals = approvals
         self._wait_seconds = wait_seconds
         self._announce = announce
@@ -56,7 +61,9 @@ class Asker:
 
     async def decide(self, request: Request) -> str | None:
         """Return `ALLOW` or `REFUSE`, or None if the request is left in `pending`."""
-        is_allowed = await asyncio.to_thread(self._rules.allow, request, str(self._worktree.path))
+        rules = self._mode_rules or self._rules
+        is_allowed = await asyncio.to_thread(rules.allow, request, str(self._worktree.path))
+        leaves_mode = request.kind == "switch_mode"
         if not is_allowed:
             request = await asyncio.to_thread(self._fitted, request)
         decision, self._question = None, None
@@ -65,6 +72,8 @@ class Asker:
             if decision is None and self._wait_seconds:
                 self.pending = request  # also if the wait is cancelled
                 decision = await self._ask(request)
+        if leaves_mode and decision == ALLOW:
+            self._mode_rules = None
         self.pending = request if decision is None else None
         return decision
 
