@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Callable
 
@@ -21,24 +22,21 @@ STEPS = {
     "codex": Call("exec_command", {"cmd": "sleep 0.1"}),
     "opencode": Call("bash", {"command": "sleep 0.1"}),
 }
+VARIANTS = [("claude", False), ("codex", False), ("opencode", False), ("opencode", True)]
 
 
-@pytest.mark.parametrize(
-    ("program", "bound", "shown"),
-    [
-        ("claude", "--task-usd=0.0008", "0.0008 USD"),
-        ("codex", "--task-tokens=100", "100 tokens"),
-        ("opencode", "--task-tokens=100", "100 tokens"),
-    ],
-    ids=["claude", "codex", "opencode"],
-)
+def work_command(home: Home, queue: str, program: str, *, sandbox: bool) -> tuple[str, ...]:
+    """Return the command that runs one task. A sandbox has its own network, with only the model."""
+    Checkout(home.project, create_first_commit=True)
+    section = 'network = "none"' if sandbox else "enabled = false"
+    file = home.write("costs.toml", f'agents = [{{ program = "{program}" }}]\n[sandbox]\n{section}')
+    options = f"--worker w --agent {program} --account {queue} --allow execute --once --config {file}"
+    return "tessera", "work", queue, *options.split()
+
+
+@pytest.mark.parametrize(("program", "sandbox"), VARIANTS)
 def test_an_endless_turn_stops_at_the_budget(
-    home: Home,
-    model: Model,
-    terminal: Callable[..., Terminal],
-    program: str,
-    bound: str,
-    shown: str,
+    home: Home, model: Model, terminal: Callable[..., Terminal], program: str, sandbox: bool
 ) -> None:
     """After approval the same conversation gets the budget again, and each request is counted once."""
 
@@ -50,35 +48,24 @@ def test_an_endless_turn_stops_at_the_budget(
         yield STEPS[program]
         yield Say("Finished.")
 
-    Checkout(home.project, create_first_commit=True)
-    work = (
-        "tessera",
-        "work",
-        program,
-        "--worker",
-        "w",
-        "--agent",
-        program,
-        "--allow",
-        "execute",
-        "--once",
-        bound,
-    )
+    bound, shown = ("usd=0.0008", "0.0008 USD") if program == "claude" else ("tokens=100", "100 tokens")
+    name = f"{program}-{sandbox}".lower()
+    work = (*work_command(home, name, program, sandbox=sandbox), f"--task-{bound}")
     before = len(model.requests)
     with tessera.open(str(home.project / "tessera.db")) as store:
-        store.define_queue(program)
-        store.enqueue(queue=program, kind="code", brief={"do": "Never stop"}, task_id=program)
+        store.define_queue(name)
+        store.enqueue(queue=name, kind="code", brief={"do": "Never stop"}, task_id=name)
         model.script = endless
         home.run(*work)
-        assert store.task(program).park_reason == f"May the agent spend more than {shown} on this task?"
+        assert store.task(name).park_reason == f"May the agent spend more than {shown} on this task?"
 
-        store.resume(program, "allow")
+        store.resume(name, "allow")
         model.script = short
         home.run(*work)
-        assert [(item.error, item.output and item.output["answer"]) for item in store.results(program)] == [
+        assert [(item.error, item.output and item.output["answer"]) for item in store.results(name)] == [
             (None, "Finished.")
         ]
-        requests, costs = len(model.requests) - before, store.costs(program)
+        requests, costs = len(model.requests) - before, store.costs(name)
         if program == "claude":
             # title requests may arrive late
             assert requests - 2 <= round(costs.total_usd / REQUEST_USD) <= requests
@@ -91,13 +78,15 @@ def test_an_endless_turn_stops_at_the_budget(
 
     screen = terminal()
     home.trust_worktree(f"opened.{screen.tmux('display-message', '-p', '#{pane_pid}').strip()}")
-    screen.enter(f"exec tessera open {program}")
+    screen.enter(f"exec tessera open {name}")
     screen.until("Finished")
     assert any("/worktrees/opened." in item.cwd() for item in screen.started()[:3])
 
 
-@pytest.mark.parametrize("program", ["claude", "codex", "opencode"])
-def test_a_usage_limit_pauses_the_account_until_it_resets(home: Home, model: Model, program: str) -> None:
+@pytest.mark.parametrize(("program", "sandbox"), VARIANTS)
+def test_a_usage_limit_pauses_the_account_until_it_resets(
+    home: Home, model: Model, program: str, sandbox: bool
+) -> None:
     """Each program signals the limit in its own way, and the provider's message does not describe it."""
     seconds = 3 * 86_400
     reset = (int(time.time()) + seconds) // 60 * 60
@@ -114,14 +103,13 @@ def test_a_usage_limit_pauses_the_account_until_it_resets(home: Home, model: Mod
         yield Refuse(429, error, tuple(headers.items()))
 
     model.script = limited
-    Checkout(home.project, create_first_commit=True)
-    queue = f"limited-{program}"
+    queue = f"limited-{program}-{sandbox}".lower()
+    work = shlex.join(work_command(home, queue, program, sandbox=sandbox))
     # Only a subscription has usage limits.
     login = {"ANTHROPIC_API_KEY": "", "CLAUDE_CODE_OAUTH_TOKEN": "scripted"}
     with tessera.open(str(home.project / "tessera.db")) as store:
         store.define_queue(queue)
         store.enqueue(queue=queue, kind="code", brief={"do": "Reach the limit"}, task_id=queue)
-        work = f"tessera work {queue} --worker w --agent {program} --allow execute --account {queue} --once"
         printed = home.run("sh", "-c", f"{work} 2>&1", **login)
         assert f"It takes no tasks until {rfc3339(reset * 1_000_000)[:16]} UTC" in printed, printed
         assert store.results(queue) == []

@@ -68,7 +68,11 @@ _MANAGERS: Final = (_PNPM, _YARN, _BUN, _NPM)  # npm is last, because its lock f
 _COREPACK: Final = {"COREPACK_HOME": "corepack"}  # downloads the version that `packageManager` names
 _DOWNLOADS: Final = {
     _NPM: {"npm_config_cache": "npm"},
-    _PNPM: {"npm_config_store_dir": "pnpm", "pnpm_config_store_dir": "pnpm", **_COREPACK},  # renamed in 11
+    _PNPM: {  # pnpm 11 changed the prefix
+        **dict.fromkeys(("npm_config_store_dir", "pnpm_config_store_dir"), "pnpm"),
+        **dict.fromkeys(("npm_config_cache_dir", "pnpm_config_cache_dir"), "pnpm-metadata"),
+        **_COREPACK,
+    },
     _YARN: {"YARN_CACHE_FOLDER": "yarn", **_COREPACK},
     _BERRY: {"YARN_GLOBAL_FOLDER": "yarn-berry", **_COREPACK},
     _BUN: {"BUN_INSTALL_CACHE_DIR": "bun"},
