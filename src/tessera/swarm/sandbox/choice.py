@@ -21,7 +21,7 @@ NOTICE: Final = (
 )
 STAYS_ON: Final = (
     "the sandbox stays on, with the settings that this repository last used."
-    " To turn it off, set `enabled = false` under [sandbox]"
+    " To turn it off, set `enabled = false` under [sandbox], or pass --no-sandbox to `work` or `land`"
 )
 HINT: Final = (
     "The command ran in a sandbox, with a private home directory and few environment variables."

@@ -55,9 +55,10 @@ class RunningSwarm:
         Raise `InvalidRequest` if another clone is using the queues and there is no remote to share.
         """
         landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
-        self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing)
         self._repository = repository
         self._workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, say)
+        sandbox = self._workspaces.sandbox_settings or swarm.sandbox
+        self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing, sandbox=sandbox)
         self._store = store
         self._advice = advice
         self._say = say
