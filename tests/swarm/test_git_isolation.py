@@ -69,7 +69,7 @@ def begin(project: Project) -> tuple[Repository, Worktree]:
     return repository, repository.worktrees.begin("a", 1, repository.local_target())[0]
 
 
-@cases("is_sandboxed", False, True)
+@cases("is_sandboxed", True, False)
 def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is_sandboxed: bool) -> None:
     """The user's own filter and merge driver still run, in the version that the checkout has."""
     (outside := tmp_path / "outside").mkdir()
@@ -104,6 +104,9 @@ def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is
     check = f"{prelude}set -e; test ! -e new/README; ({in_submodule}); poison $own check; touch lib/README"
     project.env["PATH"] = os.environ["PATH"]
     swarm.land(into="main", check=check)
+    if is_sandboxed:  # the branch changes the user's scripts
+        project.store.resume("land:a", "allow")
+        swarm.land(into="main", check=check)
     swarm.task("b", "echo one > b.txt")
     swarm.drain(into="main", check="test -e lib/README")
 

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.target_branch import TargetBranch
@@ -71,7 +70,8 @@ def test_an_interrupted_fast_forward_is_undone(project: Project) -> None:
     project.git("switch", "--quiet", "main")
     project.write("README", "Mine.")
     kill_git_before_writing(project, "z.txt")
-    target = TargetBranch(Checkout(project.path), "main")
+    repository = Repository(project.path)
+    target = TargetBranch(repository.checkout, repository.clone, "main")
     commits = project.git("rev-parse", "main", "work").split()
     with pytest.raises(GitKilled):
         target.fast_forward(*commits)

@@ -27,7 +27,7 @@ from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.live import listing
 from tessera.swarm.runners.live.terminal import TMUX_VARIABLES
-from tessera.swarm.workspace import agent_settings
+from tessera.swarm.workspace import agent_settings, strays
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -129,6 +129,7 @@ def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, 
         ) as granted:
             launcher = workspaces.launcher(worktree, granted.access)
             argv = [program, *argv[1:], *fork_options(saved.program, worktree.path)]
+            worktree.mirror.use_during([strays.owner()])
             return inner_terminal.run(launcher.command(argv, granted.env), worktree.path)
     except OSError as error:
         raise InvalidRequest(f"cannot start {saved.program} in the sandbox: {error}") from error

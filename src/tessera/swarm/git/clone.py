@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -33,6 +33,7 @@ _NOT_INHERITED: Final = re.compile(
     r"core\.(bare|worktree|repositoryformatversion|sparse.*|filemode|ignorecase|symlinks|precomposeunicode"
     r"|logallrefupdates|splitindex)|index\.sparse|(extensions|branch|include|includeif|maintenance)\..*"
 )
+_INCLUDE: Final = re.compile(r"include(if\..*)?\.path")
 _REMOTE_URL: Final = re.compile(r"remote\..*\.(url|pushurl)")
 _SEARCH_PATHS: Final = ("PATH", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "PYTHONPATH", "NODE_PATH", "PERL5LIB")
 _ALWAYS_IGNORED: Final = b"\nnohup.out\n"
@@ -60,6 +61,11 @@ class Clone:
                 say(f"agents work in a private clone of this repository, in {self.state}")
                 self._create(lock)
             self._copy_settings()
+
+    @property
+    def is_sandboxed(self) -> bool:
+        """True if the repository's sandbox is on, so that no landed file may run outside it."""
+        return (self.state / state_directory.SANDBOX_FILE).exists()
 
     def refresh(self) -> None:
         """Copy the user's current settings, branches and tags, so that agents see them.
@@ -93,6 +99,27 @@ class Clone:
         config_home = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
         name = dict(self.user_settings).get(f"core.{setting}") or Path(config_home, "git", default)
         return content_of(self._checkout.root / os.path.expanduser(name))
+
+    def used_by_git(self, names: Iterable[str]) -> list[str]:
+        """Return those of the checkout's files that Tessera's git would execute or take settings from."""
+        root, entries = self._checkout.root, _config(self._checkout.git)
+        files = [root / ".lfsconfig"]
+        for _, origin, (key, value) in entries:
+            files += (root / os.path.expanduser(word) for word in settings.words_of_command(key, value))
+            if _INCLUDE.fullmatch(key):
+                files.append((root / origin.removeprefix("file:")).parent / os.path.expanduser(value))
+        # A directory or a link on the way decides which file is used.
+        used = {
+            _folded(step) for file in files for path in _spellings(file) for step in (path, *path.parents)
+        }
+        search_path = (root / entry for entry in os.get_exec_path(self.git.env))
+        searched = {_folded(path) for directory in search_path for path in _spellings(directory)}
+        return [
+            name
+            for name in names
+            if (path := _folded(root / name)) in used
+            or not searched.isdisjoint((path, os.path.dirname(path)))
+        ]
 
     def hooks(self) -> Iterator[tuple[str, bytes, int]]:
         """Yield the relative path, content and mode of each file in the user's `.git/hooks`."""
@@ -187,6 +214,14 @@ def _config(git: Git) -> list[tuple[str, str, Setting]]:
     entries = (entry.partition("\n") for entry in fields[2::3])
     pairs = [(key, value if has_value else "true") for key, has_value, value in entries]
     return list(zip(fields[::3], fields[1::3], pairs, strict=True))
+
+
+def _spellings(path: Path) -> tuple[Path, Path]:
+    return Path(os.path.normpath(path)), Path(os.path.realpath(path))
+
+
+def _folded(path: Path) -> str:
+    return str(path).casefold()  # the file system may ignore case
 
 
 def content_of(file: Path) -> bytes:

@@ -10,8 +10,8 @@ import re
 import signal
 import subprocess
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -93,6 +93,8 @@ class Git:
     on_locked: Callable[[], object] = lambda: None  # removes stale lock files before a retry
     settings: Sequence[str] = ()  # additional ones, as `key=value`
     synchronize: Callable[[], object] = lambda: None  # called before and after each command
+    # Given a command's name and `work_tree`, provides the directory that the command uses instead.
+    files_for: Callable[[str, Path], AbstractContextManager[Path]] = lambda _, path: nullcontext(path)
 
     def run(
         self,
@@ -113,11 +115,14 @@ class Git:
             GitKilled: The command was killed.
         """
         settings = (*_OVERRIDES, *self.settings, *(() if hooks else (_NO_HOOKS,)))
-        argv = ["git", *(word for setting in settings for word in ("-c", setting)), *self._location(), *args]
+        options = [word for setting in settings for word in ("-c", setting)]
         name = next(word for word in args if not word.startswith("-") and "=" not in word)
         for attempt in range(1, LOCK_TRIES + 1):
             self.synchronize()
-            result = self._execute(argv, stdin, {**self.env, **(env or {})}, timeout, pass_fds)
+            with self.files_for(name, self.work_tree) if self.work_tree else nullcontext() as work_tree:
+                git = replace(self, work_tree=work_tree)
+                argv = ["git", *options, *git._location(), *args]
+                result = git._execute(argv, stdin, {**self.env, **(env or {})}, timeout, pass_fds)
             self.synchronize()
             if result is None:
                 raise GitError(f"git {name} did not finish within {timeout:g} seconds")

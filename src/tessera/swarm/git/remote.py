@@ -8,6 +8,7 @@ branches, so they start no CI run and appear in no branch list.
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 import threading
 from collections.abc import Collection, Iterator
@@ -17,7 +18,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.file_lock import locked
 from tessera.swarm.git.checkout import HEADS, Checkout
-from tessera.swarm.git.clone import Clone
+from tessera.swarm.git.clone import Clone, content_of
 from tessera.swarm.git.command import NETWORK_SECONDS, GitError
 from tessera.swarm.git.settings import URL_SECRETS
 
@@ -25,6 +26,7 @@ WORK_REFS: Final = "refs/tessera/finished/"
 FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
 WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those beyond its limit
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
+_LFS_HOOK: Final = re.compile(rb'#!/bin/sh\n(command -v git-lfs .*\n)?git lfs pre-push "\$@"\s*')
 _CANNOT_CONNECT: Final = re.compile(r"^(fatal: |git \S+ did not finish)", re.MULTILINE)
 
 
@@ -76,7 +78,7 @@ class Remote:
         return commit
 
     def push(self, commit: str, branch: str, *, replacing: str | None = None) -> None:
-        """Move the remote's branch to a commit of the clone. The user's `pre-push` hook runs.
+        """Move the remote's branch to a commit of the clone. `pre-push` runs only without a sandbox.
 
         Without `replacing`, the push must be a fast-forward. With it, the branch must be at that commit.
         Raise `PushRejected` if the push is rejected, and `GitError` if the remote is unreachable.
@@ -84,15 +86,25 @@ class Remote:
         self._clone.export_commit(commit)
         force = [f"--force-with-lease={HEADS}{branch}:{replacing}"] if replacing else []
         refspec = f"{commit}:{HEADS}{branch}"
+        hooks = not self._clone.is_sandboxed  # a hook may run files that agents have landed
         try:
             with _hiding_credentials():
-                self._git.run(*_PUSH, *force, "--", self.name, refspec, hooks=True, timeout=NETWORK_SECONDS)
+                if not hooks:
+                    self._push_lfs_files(commit)
+                self._git.run(*_PUSH, *force, "--", self.name, refspec, hooks=hooks, timeout=NETWORK_SECONDS)
         except GitError as error:
             if _CANNOT_CONNECT.search(str(error)):
                 raise
             raise PushRejected(error) from None
         with locked(self._clone.state / "fetch.lock"):
             self._git.succeeds("update-ref", "--create-reflog", self._fetched_ref(branch), commit)
+
+    def skips_hook(self) -> bool:
+        """Return True if `push` does not run a `pre-push` hook that does more than upload Git LFS files."""
+        hook = self._checkout.hooks_directory() / "pre-push" if self._clone.is_sandboxed else None
+        if hook is None or not os.access(hook, os.X_OK):
+            return False
+        return not _LFS_HOOK.fullmatch(content_of(hook))
 
     def last_dropped_commit(self, branch: str, local: str, remote: str) -> str | None:
         """Return the newest commit of the local branch that the remote's branch once had and has lost."""
@@ -121,8 +133,7 @@ class Remote:
     def push_work(self, commit: str) -> None:
         """Make a finished commit of the user's repository available to other machines."""
         with _hiding_credentials():
-            if any((self._clone.lfs_store / "objects").glob("*")):  # `pre-push` does not run
-                self._git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
+            self._push_lfs_files(commit)
             self._git.run(*_PUSH, "--", self.name, f"{commit}:{WORK_REFS}{commit}", timeout=NETWORK_SECONDS)
 
     def fetch_work(self, commit: str) -> bool:
@@ -136,6 +147,11 @@ class Remote:
         refspecs = [f":{WORK_REFS}{commit}" for commit in commits]
         if refspecs:
             self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
+
+    def _push_lfs_files(self, commit: str) -> None:
+        """Upload a commit's Git LFS files, as the `pre-push` hook would."""
+        if any((self._clone.lfs_store / "objects").glob("*")):
+            self._git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
 
     def _fetched_ref(self, branch: str) -> str:
         """Return the ref whose reflog records where the remote's branch has been."""

@@ -6,6 +6,7 @@ import os
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +25,8 @@ _MERGE_DRIVER: Final = re.compile(r"merge\..*\.driver")
 _PROGRAM: Final = re.compile(r"gpg\.(.*\.)?program|core\.askpass")  # a path, which no shell interprets
 _COMMAND: Final = re.compile(r"core\.sshcommand|gpg\.ssh\.defaultkeycommand")
 _CREDENTIAL_HELPER: Final = re.compile(r"credential\.(.*\.)?helper")
+_TRANSFER: Final = re.compile(r"remote\..*\.(upload|receive)pack|lfs\.(customtransfer|extension)\..*")
+_WORD: Final = re.compile(r"""[^\s!;&|()<>=`"']+""")
 _RELATIVE_WORD: Final = re.compile(r"""(?<![^\s!;&|(])(["']?)([\w.][\w./+-]*)\1(?![^\s;&|)])""")
 # Git passes the three versions as files in the current directory. A driver may write there, so the
 # checkout is not a suitable place either.
@@ -76,6 +79,18 @@ def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) ->
             if key.startswith("submodule.") and key.endswith(".url"):
                 active = key.removesuffix("url") + "active"
                 yield active, effective.get(active, "true")
+
+
+def words_of_command(key: str, value: str) -> list[str]:
+    """Return everything that could be a path in a setting, if that names a program which git runs."""
+    kinds = (_FILTER, _MERGE_DRIVER, _PROGRAM, _COMMAND, _CREDENTIAL_HELPER, _TRANSFER)
+    if not any(kind.fullmatch(key) for kind in kinds):
+        return []
+    words = [value, *_WORD.findall(value)]
+    with suppress(ValueError):
+        words += shlex.split(value.removeprefix("!"))
+    # `$PWD/script` and `$(git rev-parse --show-toplevel)/script` start at the checkout.
+    return [*words, *(word.partition("/")[2] for word in words if word.startswith(("$", "/")))]
 
 
 def formatted(settings: Iterable[Setting]) -> bytes:

@@ -20,6 +20,7 @@ from tessera.core.runtime import real_runtime
 from tessera.core.worktree_owner import OWNER_FILE, REPOSITORIES
 from tessera.swarm.git.checkout import Checkout
 
+SANDBOX_FILE: Final = "sandbox.json"  # in the state directory; exists while the sandbox is on
 _POINTER: Final = "tessera/state"  # in the checkout's git directory
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 

@@ -19,6 +19,7 @@ from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
 from tessera.swarm.git import stale_locks
 from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError, GitKilled
 
 FILES_SHOWN_MAX: Final = 10
@@ -37,9 +38,10 @@ class Move(Struct, frozen=True):
 class TargetBranch:
     """A branch of the user's repository that only ever moves forward, and never over the user's changes."""
 
-    def __init__(self, checkout: Checkout, name: str) -> None:
+    def __init__(self, checkout: Checkout, clone: Clone, name: str) -> None:
         self.name = name
         self._checkout = checkout
+        self._clone = clone
 
     def obstacle(self, changed: Sequence[str], added: Sequence[str]) -> str | None:
         """Explain what the user must do before these files can be changed and added, or return None."""
@@ -89,7 +91,7 @@ class TargetBranch:
                     self._checkout.git_in(directory).run(
                         *("-c", f"branch.{self.name}.mergeOptions=", "merge", "--quiet", "--ff-only"),
                         *("--no-overwrite-ignore", after),
-                        hooks=True,
+                        hooks=not self._clone.is_sandboxed,  # a hook may run the files that land
                         timeout=NETWORK_SECONDS,  # for a hook or a download that hangs
                     )
             except GitError as error:

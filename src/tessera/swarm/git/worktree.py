@@ -22,6 +22,7 @@ from tessera.swarm.git.agent_repository import AgentRepository
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.clone import Clone, content_of
 from tessera.swarm.git.command import Git, GitError, joined
+from tessera.swarm.git.mirror import Mirror
 
 SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase
 # A generated directory with more files, such as `node_modules`, is ignored as a whole. In a smaller one,
@@ -59,6 +60,7 @@ class Worktree:
             place for Tessera's notes about the worktree.
         agent: The repository of the commands that run in the worktree.
         git: Runs Tessera's commands. They see the agent's commits and index, and the agent sees theirs.
+        mirror: Protects Tessera's commands from the worktree's running processes.
         private: The parent of the other directories that only this worktree's commands use.
     """
 
@@ -71,7 +73,9 @@ class Worktree:
         self._guard = self.git_dir / "tessera-guard" / "git"
         env = clone.worktree_environment() | {"GIT_EXEC_PATH": str(self._guard.parent)}
         ignored = f"core.excludesFile={self.agent.ignore_file}"
+        self.mirror = Mirror(self.path, self.private / "mirror", self.git_dir)
         git = Git(self.git_dir, self.path, env, clone.remove_stale_locks, [ignored])
+        git = replace(git, files_for=self.mirror.files_for)
         self._exchange = exchange.Exchange(clone, git, self.agent)
         self.git = replace(git, synchronize=self.synchronize)
 

@@ -33,7 +33,7 @@ class Destination:
 
     def __init__(self, repository: Repository, say: Callable[[str], object]) -> None:
         self._repository = repository
-        self._branch = TargetBranch(repository.checkout, repository.target)
+        self._branch = TargetBranch(repository.checkout, repository.clone, repository.target)
         self._say = say
 
     def base(self) -> Base:
@@ -77,6 +77,7 @@ class RemoteDestination(Destination):
         self._name = f"{repository.target} on {remote.label}"
         self._merged: dict[tuple[str, str], str] = {}  # the last merge of the remote and the local branch
         self._last_warning = ""
+        self._has_named_hook = False
         self.pushed_to = remote.label
 
     def base(self) -> Base:
@@ -101,6 +102,12 @@ class RemoteDestination(Destination):
         """
         if base.commit != base.tip and self.base() != base:  # the user may have withdrawn an unpushed commit
             return False
+        if not self._has_named_hook and self._remote.skips_hook():
+            self._has_named_hook = True
+            self._say(
+                "warning: your pre-push hook does not run, because it could execute agents' files outside the"
+                " sandbox. Add its commands to `check` under [landing]"
+            )
         try:
             self._remote.push(commit, self._repository.target, replacing=base.tip)
         except GitError as error:

@@ -28,7 +28,7 @@ from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.outcomes import Landed, NeedsChanges, Outcome, Postponed
 from tessera.swarm.landing.pipeline import Candidate
-from tessera.swarm.landing.stages import hold_for_approval
+from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.turns import Turns
 from tessera.worker import Failed, Stopped
 
@@ -204,7 +204,8 @@ class MergeQueue:
             if not isinstance(added, str):
                 return added
             self._merged[tip, work.commit] = added
-        return self._merged[tip, work.commit]
+        merged = self._merged[tip, work.commit]
+        return hold_git_programs(self._repository, candidate, tip, merged) or merged
 
     def _check_and_land(self, batch: _Batch) -> None:
         group = list(batch.tips)

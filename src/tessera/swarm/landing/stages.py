@@ -13,11 +13,10 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import tasks
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.outcomes import NeedsApproval, Outcome, Refused
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Candidate
 from tessera.swarm.runners.earlier_work import missing
 from tessera.swarm.runners.permissions import ALLOW
 from tessera.swarm.runners.work import stored_output, work_in
-from tessera.swarm.sandbox import choice
 from tessera.swarm.workspace import included_files
 
 _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout
@@ -51,23 +50,43 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
 
     Also ask if the work changes the settings that confine its agent.
     """
-    git, target = repository.clone.git, repository.target
-    work, answers = candidate.work, candidate.context.lease.inputs
-    if answers and answers[-1].input == ALLOW:
-        return None
+    git, target, work = repository.clone.git, repository.target, candidate.work
     log = ("log", "--format=%h %s", "--max-count=5", *work.bases, f"^{base}", "--")
     reasons = []
     if work.bases and (foreign := git.text(*log)):
         reasons.append(f"It started from commits that would land with it:\n{foreign}")
     if cancelled := _cancelled_work(git, candidate, base):
         reasons.append(f"It includes work whose landing was cancelled: {', '.join(cancelled)}")
-    if choice.last_used(repository.clone.state) and (files := _changed_settings(git, base, work.commit)):
+    if repository.clone.is_sandboxed and (files := _changed_settings(git, base, work.commit)):
         reasons.append(f"It changes files that decide what the sandbox allows: {', '.join(files)}")
     if not reasons:
         return None
-    if answers:
-        return Refused(work.branch, "a person has refused it")
-    return NeedsApproval(f"May {work.branch} land in {target}? " + "\n".join(reasons))
+    return _ask(candidate, f"May {work.branch} land in {target}? " + "\n".join(reasons))
+
+
+def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, merged: str) -> Outcome | None:
+    """Ask a person if the commit `merged` changes a file that git would use outside the sandbox."""
+    clone, work = repository.clone, candidate.work
+    if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):
+        return None
+    return _ask(
+        candidate,
+        f"May {work.branch} at {work.commit} land in {repository.target}? It changes files that your git"
+        f" executes or takes settings from, outside the sandbox: {', '.join(map(ascii, names))}",
+    )
+
+
+def _ask(candidate: Candidate, question: str) -> Outcome | None:
+    """Return None if a person has allowed exactly this question, and otherwise the outcome that applies."""
+    own = (candidate.context.lease.task_id, question[:QUESTION_CHARS_MAX])
+    answers = [
+        asked.answer
+        for asked in candidate.context.handover.questions
+        if (asked.task_id, asked.question) == own and asked.answered_at is not None
+    ]
+    if not answers:
+        return NeedsApproval(question)
+    return None if answers[-1] == ALLOW else Refused(candidate.work.branch, "a person has refused it")
 
 
 def _changed_settings(git: Git, base: str, commit: str) -> list[str]:

@@ -13,6 +13,7 @@ import msgspec
 
 from tessera.core.atomic_write import atomic_write
 from tessera.swarm import config
+from tessera.swarm.git.state_directory import SANDBOX_FILE
 from tessera.swarm.sandbox.sandbox import Sandbox
 
 NOTICE: Final = (
@@ -27,22 +28,21 @@ HINT: Final = (
     "The command ran in a sandbox, with a private home directory and few environment variables."
     f" If it needs more, extend `read`, `write`, `env` or `network` under [sandbox] in {config.FILE}."
 )
-_LAST_USED: Final = "sandbox.json"  # in the repository's state directory
 
 
 def remember(state: Path, settings: config.Sandbox) -> None:
     """Record the settings that the user has chosen for the repository whose state directory is `state`."""
     if not settings.enabled:
-        (state / _LAST_USED).unlink(missing_ok=True)
+        (state / SANDBOX_FILE).unlink(missing_ok=True)
     elif settings != last_used(state):
-        with atomic_write(state / _LAST_USED) as file:
+        with atomic_write(state / SANDBOX_FILE) as file:
             file.write(msgspec.json.encode(settings))
 
 
 def last_used(state: Path) -> config.Sandbox | None:
     """Return the settings that apply if none are given, or None if the sandbox is off."""
     try:
-        return msgspec.json.decode((state / _LAST_USED).read_bytes(), type=config.Sandbox)
+        return msgspec.json.decode((state / SANDBOX_FILE).read_bytes(), type=config.Sandbox)
     except FileNotFoundError:
         return None
     except msgspec.DecodeError:

@@ -8,10 +8,13 @@ import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any, Final
 
 import psutil
 
 from tessera.agent_programs import PROGRAMS
+from tessera.core.child_process import ChildProcess
+from tessera.core.runtime import real_runtime
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import state_home
@@ -20,8 +23,10 @@ from tessera.swarm.sandbox import home, policy, toolchains, variables
 from tessera.swarm.sandbox.backend import PYTHON
 from tessera.swarm.sandbox.policy import Access, Mode, Policy
 from tessera.swarm.sandbox.sandbox import Sandbox
-from tessera.swarm.workspace import caches
+from tessera.swarm.workspace import caches, strays
 from tessera.swarm.workspace.launcher import NO_VARIABLES, Command, Launcher
+
+EXIT_POLLS_MAX: Final = 10  # while the backend's own processes exit
 
 
 class SandboxLauncher(Launcher):
@@ -53,6 +58,12 @@ class SandboxLauncher(Launcher):
         complete[home.PATH_COPY] = complete.get("PATH", "")
         return backend.confine(allowed, [program, *arguments], complete)
 
+    def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
+        """Start a process, and protect Tessera's git from it while it runs."""
+        process = super().start(argv, **options)
+        self.worktree.mirror.use_during([strays.identity_of(process.pid)])
+        return process
+
     def create_home(self) -> Path:
         """Create the home directory before the first command does, and return it."""
         if not self.home.exists():
@@ -64,8 +75,17 @@ class SandboxLauncher(Launcher):
         return variables.inherited(env, requested) | {"HOME": str(self.home)}
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Leave out the backend's own processes, which exit a moment after the command."""
-        return tuple(identity for identity in identities if not _is_backend(identity))
+        """Leave out the backend's own processes, which exit a moment after the command.
+
+        They stay for as long as any confined process does, even one that has hidden from `strays`.
+        """
+        everyone = list(identities)
+        self.worktree.mirror.use_during(everyone)
+        servers = tuple(identity for identity in everyone if not _is_backend(identity))
+        for _ in range(0 if servers else EXIT_POLLS_MAX):  # avoids the cost of the mirror
+            if any(map(strays.is_alive, everyone)):
+                real_runtime().sleep(strays.POLL_SECONDS)
+        return servers
 
     def _needed_by(self, program: str, env: Mapping[str, str]) -> list[Path]:
         """Return the paths of a program that the user named by a path outside the worktree."""

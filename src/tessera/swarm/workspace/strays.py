@@ -29,7 +29,7 @@ _SIGNALS: Final = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)  # repeated f
 
 def owner() -> str:
     """Return this process's identity: its id and start time, which no later process shares."""
-    return _identity(os.getpid())
+    return identity_of(os.getpid())
 
 
 def is_alive(identity: str) -> bool:
@@ -54,7 +54,7 @@ def in_group(group: int) -> list[str]:
     for pid in psutil.pids():
         with suppress(OSError):
             if os.getpgid(pid) == group:
-                found.append(_identity(pid))
+                found.append(identity_of(pid))
     return list(filter(is_alive, found))
 
 
@@ -70,7 +70,7 @@ def detached_from(leader: int) -> set[str]:
         for process in psutil.Process(leader).children(recursive=True):
             with suppress(OSError):
                 if os.getsid(process.pid) != leader:
-                    found.add(_identity(process.pid))
+                    found.add(identity_of(process.pid))
     return set(filter(is_alive, found))
 
 
@@ -96,13 +96,14 @@ def end_of_dead_owners(directory: Path) -> int:
     return _end(lambda: _marked(is_orphan))
 
 
-def _identity(pid: int) -> str:
+def identity_of(pid: int) -> str:
+    """Return a process's id and start time."""
     return f"{pid}:{started(pid)}"
 
 
 def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
     """Return the identities of the running processes of any worktree whose environment matches."""
-    found = (_identity(pid) for pid, env in _environments() if WORKTREE in env and matches(env))
+    found = (identity_of(pid) for pid, env in _environments() if WORKTREE in env and matches(env))
     return list(filter(is_alive, found))
 
 

@@ -212,6 +212,7 @@ class LiveSession:
         env = {**env, **granted.env, **program_env, **self.tools.environment(launcher, settings.store_env)}
         argv, relay = [shutil.which(program) or program, *arguments], None
         if options.is_sandboxed:
+            self.worktree.mirror.use_during([strays.owner()])
             relay = self._run.enter_context(closing(RelayClient(self.scratch / "inbox", settings.runtime)))
             argv = relay.command(self.program, options.output, argv)
         self.terminal.start(self.name, argv, launcher, env, unset=_NOT_INHERITED)

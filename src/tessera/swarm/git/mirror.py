@@ -1,0 +1,197 @@
+"""Keep a worktree's processes from misdirecting Tessera's git, which runs outside the sandbox.
+
+Git checks a path and then opens it. A running process could replace a directory with a symbolic link in
+between. While there may be one, git therefore works on a mirror of hard links that no sandbox can reach.
+
+Why: docs/decisions/swarm.md#git-works-on-a-mirror-while-processes-run
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core import untrusted_files
+from tessera.core.atomic_write import atomic_write
+from tessera.core.file_lock import locked
+from tessera.swarm.git.clone import content_of
+from tessera.swarm.git.command import GitError
+from tessera.wake.processes import started
+
+STALL_SECONDS: Final = 1.0  # after which a command may be waiting for a named pipe
+_IGNORE_FILES: Final = frozenset(
+    ("cat-file", "diff-tree", "log", "merge-base", "rev-list", "rev-parse", "symbolic-ref", "update-ref")
+)
+_ONLY_READ_FILES: Final = frozenset(
+    ("add", "commit", "diff-files", "diff-index", "ls-files", "update-index", "write-tree")
+)
+_DIRECTORY: Final = -1  # in place of an inode number
+_Listing = dict[bytes, int]  # the inode number of each path, with parents first
+
+
+class Mirror:
+    """Provides the directory in which Tessera's git sees a worktree's files."""
+
+    def __init__(self, worktree: Path, path: Path, git_dir: Path) -> None:
+        self._worktree = worktree
+        self._path = path
+        self._processes = git_dir / "tessera-processes"
+        self._journal = git_dir / "tessera-mirrored"  # exists until git's changes have reached the worktree
+        self._lock = git_dir / "tessera-mirror.mutex"
+
+    def use_during(self, identities: Iterable[str]) -> None:
+        """Use the mirror for as long as any of these processes, given as `PID:START`, is running."""
+        with suppress(FileNotFoundError), self._processes.open("a") as file:
+            file.write("".join(f"{identity}\n" for identity in identities))
+
+    @contextmanager
+    def files_for(self, command: str, directory: Path) -> Iterator[Path]:
+        """Yield the work tree for a git command that is meant for `directory`, which is in the worktree."""
+        if command in _IGNORE_FILES:
+            yield directory
+        elif not (self._journal.exists() or self._has_processes()):
+            with _ending_stalls(self._worktree):
+                yield directory
+        else:
+            place = self._path / directory.relative_to(self._worktree)
+            try:
+                with locked(self._lock):
+                    self._copy_back()
+                    listing = self._update()
+                    if place != self._path and listing.get(self._name(place)) != _DIRECTORY:
+                        raise GitError(f"{directory} is not a directory")
+                    if command not in _ONLY_READ_FILES:
+                        with atomic_write(self._journal, sync=False) as file:
+                            file.write(msgspec.msgpack.encode(listing))
+                    yield place
+                    self._copy_back()
+            except OSError as error:
+                raise GitError(f"cannot access the files of {self._worktree}: {error}") from error
+
+    def _name(self, path: Path) -> bytes:
+        return bytes(path.relative_to(self._path))
+
+    def _has_processes(self) -> bool:
+        identities = (line.partition(":") for line in content_of(self._processes).decode().splitlines())
+        return any(started(int(pid)) == start for pid, _, start in identities)
+
+    def _update(self) -> _Listing:
+        """Give the mirror the worktree's directories, files and symbolic links, and return its listing."""
+        self._path.mkdir(parents=True, exist_ok=True)
+        wanted, present = _listing(self._worktree), _listing(self._path)
+        for name in reversed(list(present)):
+            if present[name] != wanted.get(name):
+                (os.rmdir if present.pop(name) == _DIRECTORY else os.unlink)(self._path / os.fsdecode(name))
+        for name, inode in wanted.items():
+            if name not in present and (added := self._add(os.fsdecode(name), inode)) is not None:
+                present[name] = added
+        return present
+
+    def _add(self, name: str, inode: int) -> int | None:
+        """Add a path to the mirror and return its inode number, or None if it is no longer a file or link."""
+        target = self._path / name
+        if inode == _DIRECTORY:
+            target.mkdir()
+            return inode
+        try:
+            _link(self._worktree, self._path, name)
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        found = target.lstat()
+        if stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode):
+            return found.st_ino
+        target.unlink()
+        return None
+
+    def _copy_back(self) -> None:
+        """Apply git's changes to the worktree. Git never writes into a file, so each has a new inode."""
+        if not self._journal.exists():
+            return
+        before, after = msgspec.msgpack.decode(self._journal.read_bytes()), _listing(self._path)
+        for name in reversed(before):
+            if before[name] != after.get(name):
+                with suppress(OSError), untrusted_files.parent_of(self._worktree, os.fsdecode(name)) as found:
+                    (os.rmdir if before[name] == _DIRECTORY else os.unlink)(found[1], dir_fd=found[0])
+        for name, inode in after.items():
+            if inode != before.get(name):
+                path = os.fsdecode(name)
+                try:
+                    if inode == _DIRECTORY:
+                        with untrusted_files.parent_of(self._worktree, f"{path}/any", create=True):
+                            pass
+                    else:
+                        _link(self._path, self._worktree, path)
+                except (FileExistsError, FileNotFoundError, NotADirectoryError):
+                    continue  # a process has changed the path since, and its version stays
+        self._journal.unlink()
+
+
+def _link(source: Path, destination: Path, name: str) -> None:
+    """Create a hard link, or a copy if that is not permitted. Follow no symbolic link."""
+    with (
+        untrusted_files.parent_of(source, name) as (old, entry),
+        untrusted_files.parent_of(destination, name) as (new, _),
+    ):
+        try:
+            os.link(entry, entry, src_dir_fd=old, dst_dir_fd=new, follow_symlinks=False)
+        except PermissionError:  # the file is another user's, or the file system has no hard links
+            with untrusted_files.open_file(source, name) as file:
+                mode = os.fstat(file.fileno()).st_mode & 0o777
+                flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+                with open(os.open(entry, flags, mode, dir_fd=new), "wb") as copy:
+                    shutil.copyfileobj(file, copy)
+
+
+def _entries(root: Path) -> Iterator[tuple[str, os.DirEntry[str]]]:
+    """Yield the relative path and the entry of everything below a directory, with parents first."""
+    pending = [""]
+    while pending:
+        prefix = pending.pop()
+        with (
+            suppress(FileNotFoundError, NotADirectoryError, PermissionError),
+            untrusted_files.parent_of(root, f"{prefix}any") as (directory, _),
+            os.scandir(directory) as entries,
+        ):
+            for entry in entries:
+                yield prefix + entry.name, entry
+                if entry.is_dir(follow_symlinks=False):
+                    pending.append(f"{prefix}{entry.name}/")
+
+
+def _listing(root: Path) -> _Listing:
+    return {
+        os.fsencode(name): _DIRECTORY if entry.is_dir(follow_symlinks=False) else entry.inode()
+        for name, entry in _entries(root)
+    }
+
+
+@contextmanager
+def _ending_stalls(root: Path) -> Iterator[None]:
+    """If the block is slow, remove the named pipes that git may be waiting for, such as a `.gitignore`."""
+    done = threading.Event()
+
+    def watch() -> None:
+        while not done.wait(STALL_SECONDS):
+            with suppress(OSError):
+                for name, entry in _entries(root):
+                    if "/.git" in f"/{name}" and stat.S_ISFIFO(entry.stat(follow_symlinks=False).st_mode):
+                        with untrusted_files.parent_of(root, name) as (directory, pipe):
+                            writer = os.open(pipe, os.O_RDWR | os.O_NOFOLLOW, dir_fd=directory)
+                            try:
+                                os.unlink(pipe, dir_fd=directory)
+                            finally:
+                                os.close(writer)  # a waiting reader gets an empty file
+
+    threading.Thread(target=watch, daemon=True).start()
+    try:
+        yield
+    finally:
+        done.set()
