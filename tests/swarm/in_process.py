@@ -30,9 +30,10 @@ def invoke(project: Project, *args: str, code: int = 0) -> str:
 def worker_for(project: Project, agents: Agents, messages: list[str], **settings: Any) -> Iterator[Worker]:
     """Yield a worker for the queue `fixes` that appends its messages to a list. `settings` go to the spec."""
     settings = {"queues": ("fixes",), "lands": False, "poll_seconds": 0.05, **settings}
+    breaker = settings.pop("breaker", None)
     spec = WorkerSpec("w", str(project.path), agents=agents, **settings)
     env, reporter = {"TESSERA_STORE": project.env["TESSERA_STORE"]}, TerminalReporter(quiet=True)
-    with agent_worker(spec, project.store, env, messages.append, reporter, breaker=None) as worker:
+    with agent_worker(spec, project.store, env, messages.append, reporter, breaker=breaker) as worker:
         yield worker
 
 

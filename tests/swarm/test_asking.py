@@ -9,6 +9,7 @@ from pathlib import Path
 from tessera.queue.models import Question
 from tessera.swarm.config import Agents, Sandbox
 from tessera.swarm.runners.permissions import Request
+from tessera.swarm.supervisor.progress import OpenQuestions
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
@@ -22,9 +23,11 @@ def open_question(project: Project) -> Question:
     return question
 
 
-def work_once(project: Project, wait_seconds: float = 0) -> None:
-    with worker_for(project, Agents(AGENT, answer_wait_seconds=wait_seconds), []) as worker:
+def work_once(project: Project, wait_seconds: float = 0) -> list[str]:
+    messages: list[str] = []
+    with worker_for(project, Agents(AGENT, answer_wait_seconds=wait_seconds), messages) as worker:
         worker.run(once=True)
+    return messages
 
 
 def test_prompt_answers_continue_the_same_lease(project: Project) -> None:
@@ -36,7 +39,11 @@ def test_prompt_answers_continue_the_same_lease(project: Project) -> None:
     with draining(project, WAITING):
         always = open_question(project)
         assert always.answer_schema == {"enum": ["allow", "always", "refuse"]}
-        project.store.answer(always.question_id, "always")
+        printed: list[str] = []
+        OpenQuestions(project.store, ["fixes"], printed.append).report_new()
+        assert printed == []  # the worker prints it
+        assert "invalid JSON" in invoke(project, "questions", "answer", always.question_id, "yes", code=2)
+        invoke(project, "questions", "answer", always.question_id, "always")
         project.store.answer(open_question(project).question_id, "refuse")
         question = open_question(project)
         assert Path(question.question.partition("Read it in ")[2]).read_text().endswith(f"{long}\n")
@@ -55,7 +62,8 @@ def test_prompt_answers_continue_the_same_lease(project: Project) -> None:
     listed = json.loads(invoke(project, "questions", "always", "--json"))["questions"]
     assert [asked["question_id"] for asked in listed] == [always.question_id]
     assert "was not answered with" in invoke(project, "questions", "revoke", question.question_id, code=1)
-    invoke(project, "questions", "revoke", always.question_id)
+    for outcome in ("is revoked", "was already revoked"):
+        assert outcome in invoke(project, "questions", "revoke", always.question_id)
     assert "No questions." in invoke(project, "questions", "always")
     project.task("c", COPY)
     work_once(project)
@@ -77,8 +85,8 @@ def test_a_late_answer_resumes_the_task(project: Project) -> None:
     assert open_question(project).question_id == question.question_id
     project.store.answer(question.question_id, "allow")
 
-    work_once(project, wait_seconds=0.01)
-    project.store.answer(open_question(project).question_id, "refuse")
+    assert sum("cp README second" in text for text in work_once(project, wait_seconds=0.01)) == 1
+    invoke(project, "resume", "a", "refuse")
     work_once(project)
     assert project.outputs("a")[0]["files"] == ["copy"]
     assert [asked.park for asked in project.store.questions("a").questions] == [1, 2]

@@ -12,7 +12,9 @@ from tessera.swarm.landing.check import Checker
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.bubblewrap import Bubblewrap
 from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.worker.circuit_breaker import ImmediateBreaker
 from tests.swarm.cli_runner import InProcess
+from tests.swarm.in_process import worker_for
 from tests.swarm.project import Project
 
 COMMAND = {"command": "true"}
@@ -38,7 +40,7 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
     output = report()
     assert (output.count(choice.NOTICE), "outside" in output) == (1, True)
     assert "add a [sandbox] section" in cli.run("doctor")
-    assert "sandbox" not in report(sandbox={"enabled": False}).replace(str(tmp_path), "")
+    assert choice.TURNED_OFF in report(sandbox={"enabled": False})
 
     output = report(sandbox=BUBBLEWRAP)
     assert "sandbox: bubblewrap\n  Files: only the workspace" in output
@@ -47,7 +49,56 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
     assert f"exit code 1 and printed nothing\n{choice.HINT}" in report(
         sandbox=BUBBLEWRAP, workspace={"setup": f"test -e {data}"}
     )
-    assert "outside\n(exit code 9)" in report(sandbox={"read": [str(data)]})
+    output = report(sandbox={"read": [str(data), "absent"]})
+    assert "outside\n(exit code 9)" in output
+    for text in (output, " ".join(cli.run("doctor").split())):
+        assert "`read` under [sandbox] lists absent, which does not exist" in text
+    project.write_config(COMMAND, sandbox={"network": "localhost:1"})
+    assert "or a list of hosts" in " ".join(cli.run("doctor", code=1).split())
+
+    project.write_config(COMMAND)
+    del project.env["TESSERA_STORE"]
+    assert "`tessera up` creates it" in cli.run("doctor")
+
+
+def test_the_named_program_is_readable(project: Project, swarm, tmp_path: Path) -> None:
+    """Its neighbors are not, and the first failure names the settings that would help."""
+    swarm.sandbox = {}
+    outside, untracked, data = tmp_path / "my agent", project.path / "agent.sh", tmp_path / "data"
+    data.touch()
+    for script in (outside, untracked):
+        script.write_text(f"#!/bin/sh\ntest ! -e {data} && echo $1\n")
+        script.chmod(0o755)
+    for name, command in zip("abc", (f"'{outside}'", f'A=1 sh -e "{outside}"', "./agent.sh"), strict=True):
+        swarm.task(name)
+        swarm.work(command=f"{command} $TESSERA_TASK_ID")
+        assert project.outputs(name)[0]["answer"] == name
+    swarm.task("d")
+    swarm.task("e")
+    assert swarm.work(command=f"cat {data}").count(choice.HINT) == 1
+
+
+def test_a_command_that_cannot_start_blocks_its_task(
+    project: Project, cli: InProcess, tmp_path: Path
+) -> None:
+    """The task keeps one question until the command runs."""
+    script, messages = tmp_path / "agent", []
+    agents, breaker = config.Agents(command=str(script)), ImmediateBreaker()
+    project.write_config(COMMAND | {"queue": "fixes"})
+    project.task("a")
+    settings = {"sandbox": config.Sandbox(), "is_supervised": True, "breaker": breaker}
+    with worker_for(project, agents, messages, **settings) as worker:
+        for _ in range(2):
+            worker.run_once()
+            project.store.edit_tasks(["a"], delay_seconds=0)
+        (question,) = project.store.questions(open=True).questions
+        assert f"{script}: not found\n{choice.HINT}" in question.question
+        assert "a task is blocked" in cli.run("doctor", code=1)
+        script.write_text("#!/bin/sh\n")
+        script.chmod(0o755)
+        worker.run_once()
+    task = project.store.task("a")
+    assert (task.state, task.failures, project.store.questions(open=True).questions) == ("done", 0, [])
 
 
 def test_an_unavailable_sandbox_stops_every_command(

@@ -36,6 +36,7 @@ class Kind(StrEnum):
     """What a task is blocked by."""
 
     CHECKOUT = "checkout"  # the user's uncommitted changes, rebase or diverged branch
+    PROGRAM = "program"  # the agent's program or command cannot start
     REMOTE = "remote"
     SETUP = "setup"  # the worktree, the setup command, a hook or the signer
     TARGET_FAILS = "target-fails"  # the check fails on the target branch too
@@ -73,10 +74,10 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     return Release(blocked.retry_seconds)
 
 
-def resolve(context: Context) -> None:
-    """Close a task's open questions about problems that no longer block it."""
+def resolve(context: Context, *, keep: Kind | None = None) -> None:
+    """Close a task's open questions about problems that no longer block it, except those of one kind."""
     for asked in context.handover.questions:
-        if asked.answered_at is None and kind_of(asked) is not None:
+        if asked.answered_at is None and kind_of(asked) not in (None, keep):
             with suppress(TesseraError):  # a person answered first, or this key may not answer
                 context.store.answer(asked.question_id, "Resolved.", worker=context.lease.worker)
 

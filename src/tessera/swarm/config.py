@@ -23,6 +23,7 @@ from tessera.swarm.sandbox import hosts
 FILE: Final = "swarm.toml"
 DEFAULT_QUEUE: Final = "tasks"
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
+_NETWORK_HINT: Final = ': use "open", "none" or a list of hosts, such as ["pypi.org", "localhost:5432"]'
 
 NonBlank = Annotated[str, Meta(pattern=r"\S")]
 PositiveFloat = Annotated[float, Meta(gt=0)]
@@ -184,7 +185,8 @@ def parse(content: bytes, path: Path) -> Swarm:
     try:
         swarm = msgspec.convert(parse_toml(decoded(content)), Swarm)
     except (msgspec.ValidationError, ValueError) as error:
-        raise InvalidRequest(f"{path}: {error}") from None
+        hint = _NETWORK_HINT if str(error).endswith("`$.sandbox.network`") else ""
+        raise InvalidRequest(f"{path}: {error}{hint}") from None
     for queue in swarm.budgets:
         if queue not in swarm.queues:
             raise InvalidRequest(f"{path}: [budgets.{queue}]: no agents work on a queue of that name")

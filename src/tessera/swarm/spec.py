@@ -20,5 +20,6 @@ class WorkerSpec(Struct, frozen=True):
     budgets: dict[str, Budget] = {}  # by queue
     workspace: Workspace = Workspace()
     landing: Landing = Landing()  # `landing.into` is also the branch from which tasks start
+    is_supervised: bool = False  # `tessera up` would restart the worker, so it reports problems instead
     poll_seconds: float = 2
     sandbox: Sandbox | None = None

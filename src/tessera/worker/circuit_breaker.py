@@ -59,3 +59,19 @@ class CircuitBreaker:
             f"stopped after {self._failures} failures for the same reason: {cause}. {spared} released without"
             " counting a failure. If the tasks are at fault rather than this worker, use --keep-going"
         )
+
+
+class ImmediateBreaker(CircuitBreaker):
+    """Opens at the first setup failure of a command that has never succeeded.
+
+    It suits a worker that reports the problem and keeps trying, instead of stopping.
+    """
+
+    @property
+    def is_open(self) -> bool:
+        """True if the last setup failure must be reported."""
+        return super().is_open or (self._failures > 0 and not self._has_succeeded)
+
+    def reason(self, cause: str) -> str:
+        """Describe the last failure."""
+        return f"the command cannot run: {cause}"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera import models
-from tessera.cli.common import options
+from tessera.cli.common import answers, options
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -114,7 +114,7 @@ def ask(store: Tessera, emit: Any, task_id: str, fencing_token: int, question: s
 
 @questions.command()
 @_QUESTION
-@click.argument("answer", type=options.DOCUMENT)
+@click.argument("answer", type=answers.ANSWER)
 @click.option(
     "--worker", metavar="NAME", help="The name to record with the answer. Default: your key's or user name."
 )
@@ -123,13 +123,14 @@ def ask(store: Tessera, emit: Any, task_id: str, fencing_token: int, question: s
 def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str | None) -> None:
     """Answer a question.
 
-    ANSWER is JSON, @FILE, or - for standard input. If a task is parked (suspended) until this question is
-    answered, the task resumes.
+    ANSWER is JSON, @FILE, or - for standard input. A word that the question offers, such as allow, needs no
+    quotes. If a task is parked (suspended) until this question is answered, the task resumes.
 
     \b
     Example:
       tessera questions answer q_0198c2 '"Apache-2.0"' --worker ann
     """
+    answer = answers.resolve(answer, lambda: [store.question(question_id)])
     emit(store.answer(question_id, answer, worker=worker))
 
 
@@ -193,9 +194,11 @@ def revoke(store: Tessera, emit: Any, question_id: str) -> None:
     Example:
       tessera questions revoke q_0198c2
     """
+    from tessera.cli.handover.views import Revocation
     from tessera.swarm.runners.permission_requests import standing
 
-    emit(models.Questions(standing.revoke(store, question_id), None))
+    revoked = standing.revoke(store, question_id)
+    emit(Revocation(question_id, bool(revoked)), models.Questions(revoked, None))
 
 
 @click.group()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from dataclasses import dataclass
 
 from tessera import models
 from tessera.cli.common import text_layout
@@ -68,6 +69,20 @@ def _questions(answer: models.Questions) -> Renderable:
     return text_layout.table(
         "question, task, asked, by, text, answer, answered by", rows, none="No questions."
     )
+
+
+@dataclass(frozen=True)
+class Revocation:
+    """The outcome of revoking the answer "always" to a question."""
+
+    question_id: str
+    was_in_effect: bool
+
+
+@view
+def _revocation(answer: Revocation) -> Renderable:
+    outcome = "is revoked: later tasks will ask again" if answer.was_in_effect else "was already revoked"
+    return Text(f'The answer "always" to {answer.question_id} {outcome}.')
 
 
 @view

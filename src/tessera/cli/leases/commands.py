@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera import models
-from tessera.cli.common import options
+from tessera.cli.common import answers, options
 from tessera.core.errors import TesseraError
 
 if TYPE_CHECKING:
@@ -237,7 +237,7 @@ def park(store: Tessera, emit: Any, task_id: str, fencing_token: int, reason: st
 
 @click.command()
 @options.task
-@click.argument("input", type=options.DOCUMENT)
+@click.argument("input", type=answers.ANSWER)
 @click.option(
     "--park", type=int, metavar="N", help="Fail unless this is the Nth time that the task is parked."
 )
@@ -252,7 +252,10 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
     Example:
       tessera resume t_0198c2 '{"licence": "Apache-2.0"}' --park 1
     """
-    emit(store.resume(task_id, input, park))
+    value = answers.resolve(
+        input, lambda: (asked for asked in store.questions(task_id, open=True).questions if asked.park)
+    )
+    emit(store.resume(task_id, value, park))
 
 
 @click.command()

@@ -158,13 +158,9 @@ def doctor(url: str, emit: Any) -> None:
     """
     diagnosis, here = tessera.doctor(url), Path.cwd()
     if any((directory / "swarm.toml").exists() for directory in (here, *here.parents)):
-        from msgspec.structs import replace
+        from tessera.cli.maintenance import swarm_advice
 
-        from tessera.cli.maintenance import sandbox_advice
-
-        found = sandbox_advice.for_checkout(here)
-        ok = diagnosis.ok and all(advice.level != "act" for advice in found)
-        diagnosis = replace(diagnosis, ok=ok, advice=[*diagnosis.advice, *found])
+        diagnosis = swarm_advice.added_to(diagnosis, url, here)
     emit(diagnosis)
     if not diagnosis.ok:
         raise click.exceptions.Exit(1)

@@ -13,6 +13,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
+from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
@@ -131,6 +132,7 @@ class AcpHandler(TaskHandler):
                 try:
                     usd_max = agent.budget.usd_left(approvals.spending, used)
                     is_resumed = await self._open(conversation, context, saved, usd_max, tools)
+                    await asyncio.to_thread(blockers.resolve, context)
                     if saved.session and not is_resumed:  # the program has lost the conversation
                         situation = [task_prompt.unfinished_work(saved.worktree)]
                         prompt = f"{self._first_prompt(context, saved, situation)}\n\n{prompt}"

@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 import acp
 
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.runners import named_programs
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
@@ -51,17 +52,16 @@ class AcpProcess:
         self._name = program.name
         self._log = log
         pipe = subprocess.PIPE
+        argv, named = named_programs.locate(program.command, workspaces, worktree)
         needs = program_access(
             workspaces, worktree, program.name, model=program.model, executables=program.adapter_files
         )
         with log.open("ab") as stderr, ExitStack() as cleanup:
             try:
                 granted = cleanup.enter_context(needs)
-                self._launcher = workspaces.launcher(worktree, granted.access + access)
+                self._launcher = workspaces.launcher(worktree, granted.access + access + named)
                 env = {**env, **granted.env, **program.env}
-                self._child = self._launcher.start(
-                    program.command, env=env, stdin=pipe, stdout=pipe, stderr=stderr
-                )
+                self._child = self._launcher.start(argv, env=env, stdin=pipe, stdout=pipe, stderr=stderr)
             except OSError as error:
                 raise CannotStart(f"cannot run {program.command[0]}: {error.strerror}") from error
             self._granted = cleanup.pop_all()

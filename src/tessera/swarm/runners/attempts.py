@@ -154,7 +154,7 @@ class Attempts:
         if not is_resumed:
             results.record_ignored_files(worktree)
         if saved.answer is None:
-            blockers.resolve(context)
+            blockers.resolve(context, keep=Kind.PROGRAM)
         return notes
 
     def leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:

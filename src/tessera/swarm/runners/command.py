@@ -7,11 +7,13 @@ import os
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import cast
 
 from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners import named_programs, task_prompt
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.handler import SCRATCH_PREFIX, ProgramError, Settings, TaskHandler
@@ -32,11 +34,7 @@ class ShellCommandHandler(TaskHandler):
     continues_work = False
 
     def __init__(self, settings: Settings, breaker: CircuitBreaker | None) -> None:
-        spec = settings.spec
-        assert spec.agents is not None
-        program, *args = spec.argv or ("/bin/sh", "-c", spec.agents.runs)
         super().__init__(settings)
-        self._argv = (os.path.abspath(program) if os.sep in program else program, *args)
         self._breaker = breaker
 
     async def _work(
@@ -49,6 +47,7 @@ class ShellCommandHandler(TaskHandler):
         approvals: Approvals,
     ) -> str | None:
         launcher = self._workspaces.launcher(worktree)
+        argv, named = self._command_in(worktree)
         with (
             TemporaryDirectory(SCRATCH_PREFIX) as scratch,
             ToolSocket(scratch) as tools,
@@ -59,18 +58,33 @@ class ShellCommandHandler(TaskHandler):
             env |= granted.env
             env |= {"TESSERA_MODEL": saved.model} if saved.model else {}
             handler = CommandHandler(
-                self._argv, env, text=True, truncate=True, breaker=self._breaker, warn=self._settings.say
+                argv, env, text=True, truncate=True, breaker=self._breaker, warn=self._settings.say
             )
             try:
-                start = partial(self._start, worktree, tools.access + granted.access)
+                start = partial(self._start, worktree, tools.access + granted.access + named)
                 answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start)
             except Failed as failure:
+                await asyncio.to_thread(blockers.resolve, context)
                 if quotes_limit(str(failure)):
                     raise ProgramError(str(failure)) from failure
+                self._hint_at_sandbox()
                 raise
             finally:
                 await asyncio.to_thread(launcher.end_processes)
-        return None if isinstance(answer, Release) else answer
+        if isinstance(answer, Release):
+            return None
+        await asyncio.to_thread(blockers.resolve, context)
+        return cast("str", answer)
+
+    def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:
+        """Return the command to run in a worktree, and the access to the files that it names."""
+        if not self._settings.spec.argv:
+            line, access = named_programs.locate_in_shell(self._block.runs, self._workspaces, worktree)
+            return ("/bin/sh", "-c", line), access
+        program, *args = self._settings.spec.argv
+        program = os.path.abspath(program) if os.sep in program else program
+        argv, access = named_programs.locate((program, *args), self._workspaces, worktree)
+        return tuple(argv), access
 
     def _start(
         self,

@@ -14,7 +14,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
-from tessera.swarm.blockers import Blocked
+from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -29,9 +29,10 @@ from tessera.swarm.runners.permissions import REFUSE, Request
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import LimitSignal, is_limit, paused_until
 from tessera.swarm.runners.work import title_of
+from tessera.swarm.sandbox.choice import HINT
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.worker import Context, Failed, Park, Release, Stopped
+from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
 PROGRESS_CHARS_MAX: Final = 200
@@ -72,6 +73,8 @@ class TaskHandler(ABC):
         self._chooser = Chooser(settings.limits, settings.spec.resumes, settings.say)
         self._repository = settings.repository
         self._workspaces = settings.workspaces
+        self._has_hinted = False
+        self._announced: dict[str, str] = {}  # the last question of each running task
         self._attempts = Attempts(
             settings.repository, settings.workspaces, settings.say, self.continues_work, self._shared_worktree
         )
@@ -91,6 +94,7 @@ class TaskHandler(ABC):
             raise Failed(f"git: {error}" if isinstance(error, GitError) else str(error)) from error
         finally:
             limits.invalidate()
+            self._announced.pop(lease.task_id, None)
         if not isinstance(outcome, Park | Release):
             limits.succeeded()
         return outcome
@@ -180,6 +184,12 @@ class TaskHandler(ABC):
             raise Failed(f"a person has refused to spend {over_budget.what}")
         try:
             reply = over_budget or await self._work(context, saved, worktree, prompt, used, approvals)
+        except Unfit as unfit:
+            if not self._settings.spec.is_supervised or self._block.live:
+                self._hint_at_sandbox()
+                raise
+            hint = "" if self._workspaces.sandbox is None else f"\n{HINT}"
+            raise Blocked(Kind.PROGRAM, f"{unfit}{hint}") from unfit
         except ProgramError as error:
             return await asyncio.to_thread(self._pause_or_fail, context, saved, str(error), error.limit)
         if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
@@ -205,7 +215,16 @@ class TaskHandler(ABC):
         return Park(request.question, input_schema=request.answer_schema)
 
     def _announce(self, context: Context, request: Request) -> None:
-        self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
+        """Print a question, unless the task is being parked with the one that was just printed."""
+        if self._announced.get(context.lease.task_id) != request.question:
+            self._announced[context.lease.task_id] = request.question
+            self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
+
+    def _hint_at_sandbox(self) -> None:
+        """Name the sandbox as a possible cause of a failure, once for each worker."""
+        if self._workspaces.sandbox is not None and not self._has_hinted:
+            self._has_hinted = True
+            self._settings.say(f"hint: {HINT}")
 
     def _pause_or_fail(
         self, context: Context, saved: Checkpoint, error: str, limit: LimitSignal | None = None

@@ -81,6 +81,7 @@ class Bubblewrap(Backend):
         """Return what the namespaces enforce."""
         return [
             "Files: only the workspace and caches are writable, and only the system and toolchains readable.",
+            "Temporary files: /tmp is private, and what a command writes there is discarded when it ends.",
             "Processes: others are invisible, and a task's processes end with it.",
             self._describe_network(),
         ]

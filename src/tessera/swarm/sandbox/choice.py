@@ -6,6 +6,7 @@ therefore stays on until the user turns it off, even for a command that is given
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Final
 
@@ -18,8 +19,9 @@ from tessera.swarm.sandbox.sandbox import Sandbox
 
 NOTICE: Final = (
     f"agents run with all of your permissions: add a [sandbox] section to {config.FILE} to confine them,"
-    " or one with `enabled = false` to hide this notice"
+    " or one with `enabled = false` to confirm this"
 )
+TURNED_OFF: Final = "no sandbox is enforced (`enabled = false`): agents run with all of your permissions"
 STAYS_ON: Final = (
     "the sandbox stays on, with the settings that this repository last used."
     " To turn it off, set `enabled = false` under [sandbox], or pass --no-sandbox to `work` or `land`"
@@ -47,6 +49,16 @@ def last_used(state: Path) -> config.Sandbox | None:
         return None
     except msgspec.DecodeError:
         return config.Sandbox()
+
+
+def missing_paths(settings: config.Sandbox, root: Path) -> list[str]:
+    """Return a warning for each `read` or `write` path that does not exist. `root` is the checkout."""
+    return [
+        f"`{name}` under [sandbox] lists {path}, which does not exist, so the entry has no effect"
+        for name, paths in (("read", settings.read), ("write", settings.write))
+        for path in paths
+        if not os.path.exists(root / os.path.expanduser(path))
+    ]
 
 
 def summary(sandbox: Sandbox) -> str:

@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-import psutil
-
 from tessera.core.errors import InvalidRequest
+from tessera.core.open_stores import open_stores
 from tessera.swarm import config
 from tessera.swarm.sandbox.backend import Backend
 from tessera.swarm.sandbox.bubblewrap import Bubblewrap
@@ -42,7 +41,7 @@ class Sandbox:
         self.backend = backend
         self.settings = backend.settings
         self.secrets: list[Path] = []
-        self.hide(_open_stores())
+        self.hide(Path(store + suffix) for store in open_stores() for suffix in ("", "-wal", "-shm"))
         if key_file := os.environ.get("TESSERA_KEY_FILE"):
             self.hide([Path(key_file)])
 
@@ -76,9 +75,3 @@ class Sandbox:
             "Environment: only locale, toolchain and model variables are passed in.",
             *(f"Also {how}: {', '.join(names)}." for how, names in exceptions.items() if names),
         ]
-
-
-def _open_stores() -> list[Path]:
-    """Return the files of each SQLite store that this process has open, found by its write-ahead log."""
-    logs = (file.path for file in psutil.Process().open_files() if file.path.endswith("-wal"))
-    return [Path(log.removesuffix("-wal") + suffix) for log in logs for suffix in ("", "-wal", "-shm")]

@@ -34,6 +34,7 @@ def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
             workspace=swarm.workspace,
             sandbox=swarm.sandbox,
             landing=swarm.landing,
+            is_supervised=True,
             poll_seconds=max(POLL_SECONDS, block.count / LIVE_POLLS_PER_SECOND if block.live else 0),
         )
         for name, block in named_agents(swarm)

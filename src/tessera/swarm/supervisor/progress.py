@@ -12,9 +12,10 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
-from tessera.queue.models import Lease
+from tessera.queue.models import Lease, Question
 from tessera.swarm import blockers
 from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.runners.permissions import ALLOW, ALWAYS, ANSWER_SCHEMA, REFUSE
 from tessera.swarm.runners.work import title_of
 from tessera.swarm.spec import WorkerSpec
 from tessera.worker import Context, Release, Report, reports
@@ -110,6 +111,7 @@ class OpenQuestions:
                 if (
                     asked.park is None
                     and not blockers.kind_of(asked)
+                    and not _is_permission(asked)
                     and asked.question_id not in self._reported
                 ):
                     self._reported.add(asked.question_id)
@@ -118,6 +120,12 @@ class OpenQuestions:
                         shortened(asked.question, REASON_CHARS),
                     )
                     self._say(f"{blockers.NEEDS_ANSWER}: {title}: {text}")
+
+
+def _is_permission(asked: Question) -> bool:
+    """Return True if a question is about a permission. The worker that asks it also prints it."""
+    schemas = (ANSWER_SCHEMA, {"enum": [ALLOW, ALWAYS, REFUSE]})
+    return asked.question.startswith("May the agent ") and asked.answer_schema in schemas
 
 
 def read_title(store: Tessera, task_id: str) -> str:

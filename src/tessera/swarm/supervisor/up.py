@@ -86,8 +86,10 @@ class RunningSwarm:
         """
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
-        elif self._swarm.sandbox is None:
-            self._say(choice.NOTICE)
+            for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
+                self._say(f"warning: {warning}")
+        else:
+            self._say(choice.NOTICE if self._swarm.sandbox is None else choice.TURNED_OFF)
         self._clean_up_after_all()  # an earlier swarm may have been killed
         if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
             self._say("stopped before any agent started")

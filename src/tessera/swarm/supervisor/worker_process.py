@@ -17,7 +17,7 @@ from tessera.core.text_decoding import decoded
 from tessera.library import Tessera
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.progress import TaskProgress, say
-from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.circuit_breaker import ImmediateBreaker
 from tessera.worker.command_handler import run_worker, store_environment
 
 
@@ -41,7 +41,7 @@ def _run(spec: WorkerSpec, store: Tessera, store_env: dict[str, str]) -> None:
     else:
         from tessera.swarm.workers import agent_worker
 
-        with agent_worker(spec, store, store_env, say, progress, breaker=CircuitBreaker()) as worker:
+        with agent_worker(spec, store, store_env, say, progress, breaker=ImmediateBreaker()) as worker:
             run_worker(worker, once=False, drain=False)
 
 

@@ -17,9 +17,8 @@ from fnmatch import fnmatchcase
 from pathlib import Path, PurePath
 from typing import Final
 
-import psutil
-
 from tessera.core import untrusted_files
+from tessera.core.open_stores import open_stores
 from tessera.core.store_urls import DEFAULT_STORE
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import Git
@@ -73,10 +72,7 @@ def make_parents(worktree: Path, name: str) -> bool:
 def _private_paths(root: Path) -> tuple[str, ...]:
     """Return the prefixes of the paths of the store, its key and the state directory within the checkout."""
     configured = filter(None, map(os.environ.get, ("TESSERA_STORE", "TESSERA_KEY_FILE")))
-    # A SQLite store that was named on the command line is open in this process, with its write-ahead log.
-    opened = (
-        file.path.removesuffix("-wal") for file in psutil.Process().open_files() if file.path.endswith("-wal")
-    )
+    opened = open_stores()
     paths = [root / DEFAULT_STORE, state_home(), *(Path(path).resolve() for path in (*configured, *opened))]
     return tuple(str(path) for path in paths if path.is_relative_to(root))
 

@@ -1,0 +1,80 @@
+"""The findings of `tessera doctor` about the current repository's `swarm.toml`, sandbox and tasks."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal
+
+from msgspec.structs import replace
+
+import tessera
+from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.store_urls import DEFAULT_STORE
+from tessera.swarm import blockers, config
+from tessera.swarm.git import state_directory
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.git.command import GitError
+from tessera.swarm.landing.tasks import queue_for
+from tessera.swarm.sandbox import choice
+from tessera.swarm.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable
+from tessera.upkeep.models import Advice, Diagnosis
+
+
+def added_to(diagnosis: Diagnosis, url: str, directory: Path) -> Diagnosis:
+    """Extend the diagnosis of a store with the findings for a directory with a `swarm.toml`."""
+    advice = list(diagnosis.advice)
+    try:
+        checkout = Checkout(directory)
+    except (InvalidRequest, GitError, OSError) as error:
+        return replace(diagnosis, advice=[*advice, _advice("note", f"not checked: {error}")])
+    default = checkout.root / DEFAULT_STORE
+    if Path(diagnosis.store).absolute() == default and not os.path.lexists(default):
+        unused = Advice("file", "note", f"there is no store at {default} yet", "`tessera up` creates it")
+        advice = [unused if (one.subject, one.level) == ("file", "act") else one for one in advice]
+    file = checkout.root / config.FILE
+    try:
+        swarm = config.read(file)
+    except (InvalidRequest, OSError) as error:
+        advice.append(Advice("swarm", "act" if file.exists() else "note", str(error), f"fix {config.FILE}"))
+    else:
+        advice += _of_sandbox(checkout, swarm.sandbox)
+        if diagnosis.times is not None:  # the store is sound, and opening it will not upgrade it
+            advice += _of_blocked_tasks(url, swarm.queues)
+    return replace(diagnosis, ok=all(one.level != "act" for one in advice), advice=advice)
+
+
+def _of_blocked_tasks(url: str, queues: list[str]) -> list[Advice]:
+    """Report each distinct problem that blocks a task."""
+    problems: dict[str, Advice] = {}
+    with suppress(TesseraError), tessera.open(url) as store:
+        for queue in {*queues, *map(queue_for, queues)} & {known.name for known in store.queues()}:
+            for question in blockers.open_questions(store, queue):
+                says = f"a task is blocked: {blockers.description(question)[1]}"
+                problems[says] = Advice("swarm", "act", says, "fix that; `tessera up` then continues")
+    return [problems[says] for says in sorted(problems)]
+
+
+def _of_sandbox(checkout: Checkout, settings: config.Sandbox | None) -> list[Advice]:
+    """Return what the sandbox would enforce if `tessera up` ran in a checkout."""
+    try:
+        if settings is None and (state := state_directory.find(checkout)):
+            settings = choice.last_used(state)
+        sandbox = Sandbox.open(settings, lambda _: None)
+    except SandboxUnavailable as error:
+        return [_advice("act", f"not available: {'; '.join(error.problems)}", TURN_OFF)]
+    except (InvalidRequest, GitError, OSError) as error:
+        return [_advice("note", f"not checked: {error}")]
+    if settings is None:
+        return [_advice("note", choice.NOTICE)]
+    if sandbox is None:
+        return [_advice("fine", "turned off, so agents run with all of your permissions")]
+    return [
+        *(_advice("fine", line) for line in (f"enforced by {sandbox.backend.name}", *sandbox.describe())),
+        *(_advice("note", warning) for warning in choice.missing_paths(settings, checkout.root)),
+    ]
+
+
+def _advice(level: Literal["fine", "note", "act"], says: str, do: str | None = None) -> Advice:
+    return Advice(level=level, subject="sandbox", says=says, do=do)

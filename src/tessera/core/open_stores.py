@@ -1,0 +1,11 @@
+"""Find the SQLite stores that this process has open, such as one that was named on the command line."""
+
+from __future__ import annotations
+
+import psutil
+
+
+def open_stores() -> list[str]:
+    """Return the path of each open store. A store is recognized by its write-ahead log."""
+    paths = (file.path for file in psutil.Process().open_files())
+    return [path.removesuffix("-wal") for path in paths if path.endswith("-wal")]

@@ -1,0 +1,80 @@
+"""Find the program or script that a `command` or `program` setting names by its path."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from tessera.swarm.git.state_directory import state_home
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.sandbox import toolchains
+from tessera.swarm.sandbox.policy import Access
+from tessera.swarm.workspace.workspaces import Workspaces
+
+_INTERPRETER: Final = re.compile(r"(ba|da|z)?sh|python[\d.]*|node|ruby|perl")
+_LITERAL_WORD: Final = r"""(?:'[^']*'|"[^"$`\\]*"|[\w@%+=:,./~-])+"""
+_LITERAL_START: Final = re.compile(rf"(?:[ \t]*{_LITERAL_WORD}(?![^\s;|&<>]))*")
+_ASSIGNMENT: Final = re.compile(r"\w+=")
+
+
+def locate(argv: Sequence[str], workspaces: Workspaces, worktree: Worktree) -> tuple[list[str], Access]:
+    """Return a command that works in the worktree, and the access to its program and its script.
+
+    A relative path that the worktree lacks, such as that of an untracked script, refers to the checkout.
+    """
+    argv, root, readable = list(argv), workspaces.repository.root, []
+    for index in _programs_in(argv):
+        path = Path(os.path.expanduser(argv[index]))
+        if not path.is_absolute():
+            if os.path.lexists(worktree.path / path):
+                continue
+            path = Path(os.path.normpath(root / path))
+            if os.path.realpath(path) != str(path):  # an agent may have landed the link
+                continue
+        if os.path.isfile(path):
+            argv[index] = str(path)
+            if not _is_managed(path, workspaces):
+                readable += toolchains.of_program(path, Path.home())
+    return argv, Access(read=tuple(readable))
+
+
+def locate_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tuple[str, Access]:
+    """Apply `locate` to the words at the start of a shell command, up to the first other shell syntax."""
+    start = _LITERAL_START.match(line)
+    assert start is not None
+    written = list(re.finditer(_LITERAL_WORD, start[0]))
+    words = ["".join(shlex.split(word[0])) for word in written]
+    located, access = locate(words, workspaces, worktree)
+    for word, before, after in reversed(list(zip(written, words, located, strict=True))):
+        if after != before:
+            line = line[: word.start()] + shlex.quote(after) + line[word.end() :]
+    return line, access
+
+
+def _programs_in(argv: Sequence[str]) -> list[int]:
+    """Return the positions of the program, if it is a path, and of the script that an interpreter runs."""
+    words = [
+        index
+        for index, word in enumerate(argv)
+        if word not in ("env", "exec") and not word.startswith("-") and not _ASSIGNMENT.match(word)
+    ]
+    if not words:
+        return []
+    program = argv[words[0]]
+    script = words[1:2] if _INTERPRETER.fullmatch(os.path.basename(program)) else []
+    return [words[0], *script] if os.sep in program else script
+
+
+def _is_managed(path: Path, workspaces: Workspaces) -> bool:
+    """Return True if a path is in Tessera's state, or in a directory that the sandbox can write."""
+    settings, root = workspaces.sandbox_settings, workspaces.repository.root
+    writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]
+    return any(
+        above.resolve().is_relative_to(directory.resolve())
+        for directory in (state_home(), *writable)
+        for above in (path, *path.parents)
+    )
