@@ -22,13 +22,19 @@ set -euo pipefail
 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT
 curl() { command curl --fail-with-body "$@"; }
 """
-# A git repository, with a scripted agent in place of Claude Code.
+# A git repository, with a scripted agent in place of Claude Code. The sandbox hides the checkout, so the
+# agent is installed beside it.
 AGENT = """
 git init --quiet .; git config user.name Ann; git config user.email ann@example.org
-rm -f swarm.toml; mkdir -p .git/agent; export PATH="$PWD/.git/agent:$PATH" SCRIPTED_SESSIONS="$PWD/.git/agent"
-export SCRIPTED_STEPS="write README.md Hello"
+rm -f swarm.toml; mkdir -p "$PWD.agent"; export PATH="$PWD.agent:$PATH"
+cp SCRIPTED_AGENT "$PWD.agent/agent.py"
 for name in claude claude-agent-acp; do
-    printf '#!/bin/sh\\nexec python3 -S %s\\n' SCRIPTED_AGENT > .git/agent/$name; chmod +x .git/agent/$name
+    cat > "$PWD.agent/$name" <<END
+#!/bin/sh
+export SCRIPTED_SESSIONS="\\${TMPDIR:-$PWD.agent}" SCRIPTED_STEPS="write README.md Hello"
+exec python3 -S "$PWD.agent/agent.py"
+END
+    chmod +x "$PWD.agent/$name"
 done
 """.replace("SCRIPTED_AGENT", str(ROOT / "tests" / "swarm" / "scripted_agent.py"))
 # Backups are named after the current second, and a test can repeat a page within one second.
