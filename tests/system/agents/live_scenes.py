@@ -166,7 +166,7 @@ class LiveScenes:
 
         def script() -> Steps:
             call = next(COMMANDS[swarm.program]())  # with `cp`, which no default rule allows
-            copy = {"cmd" if swarm.program == "codex" else "command": "cp /dev/null asked"}
+            copy = {"cmd" if swarm.program == "codex" else "command": "cp setup.log asked"}
             yield Call(call.tool, {**call.arguments, **copy})
             yield Say("Ran it.\nDONE")
 

@@ -14,10 +14,12 @@ from typing import Any, Final
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
+from tessera.agent_programs.record import table
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.runners import program_settings
 from tessera.swarm.runners.live import claude_hook, own_modules
 from tessera.swarm.runners.live.claude import STATUS_LINE
+from tessera.swarm.runners.permission_requests.paths import PROTECTED
 from tessera.swarm.runners.permissions import TOOL_SERVER
 from tessera.swarm.workspace import agent_settings
 from tessera.wake.sessions.opencode import SERVER_KEY
@@ -27,6 +29,7 @@ GREETING: Final = (
     " Tessera wake in brackets. Follow the instructions in each of them."
 )
 _CODEX_SANDBOX: Final = "workspace-write"
+_OPENCODE_EDITS: Final = "edit *"  # a rule of `asking_opencode`
 
 Command = tuple[list[str], dict[str, str]]  # a command line and its additional environment variables
 
@@ -91,7 +94,7 @@ def _codex(options: LaunchOptions) -> Command:
         "args": options.tools[1:],
         "default_tools_approval_mode": "approve",
     }
-    table = ", ".join(f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in server.items())
+    fields = ", ".join(f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in server.items())
     if options.is_sandboxed:
         permissions = _codex_in_sandbox(options.worktree, options.mode)
     else:
@@ -103,7 +106,7 @@ def _codex(options: LaunchOptions) -> Command:
         "--no-daemon",
         *(f"--add-dir={directory}" for directory in writable),
         "--config",
-        f"mcp_servers.{TOOL_SERVER}={{{table}}}",
+        f"mcp_servers.{TOOL_SERVER}={{{fields}}}",
         *CODEX.model_arguments(options.model),
         *permissions,
         f"{GREETING} For now, only say that you are ready.",
@@ -128,6 +131,11 @@ def _opencode(options: LaunchOptions) -> Command:
     if not options.is_sandboxed:
         env |= program_settings.asking_opencode(env, options.checkout.root, TOOL_SERVER, options.mode)
     settings = program_settings.parse(env.get(INLINE_SETTINGS, ""))
+    if not options.is_sandboxed and table(settings, "permission").get(_OPENCODE_EDITS) == "ask":
+        # Nothing approves ordinary edits here. Those outside the worktree have their own prompt.
+        forms = ("{}", "{}/*", "*/{}", "*/{}/*")
+        protected = [form.format(name) for name in sorted(PROTECTED) for form in forms]
+        settings["permission"][_OPENCODE_EDITS] = dict.fromkeys(protected, "ask")
     server = {"type": "local", "command": options.tools}
     settings.setdefault("mcp", {})[TOOL_SERVER] = server
     agent = ("--agent", options.mode) if options.mode else ()

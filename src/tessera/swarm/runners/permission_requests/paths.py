@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 # Git and agent programs run commands that these files name.
-_PROTECTED: Final = frozenset(
+PROTECTED: Final = frozenset(
     (
         ".git",
         ".claude",
@@ -38,9 +38,9 @@ def is_protected(path: Path, worktree: Path) -> bool:
     """Return True if a path in the worktree holds settings of git or of an agent program."""
     parts = path.relative_to(worktree).parts
     # A file named HEAD can make git take a directory for a repository, and obey its `config`.
-    if "HEAD" in parts or any(part.casefold() in _PROTECTED for part in parts):
+    if "HEAD" in parts or any(part.casefold() in PROTECTED for part in parts):
         return True
-    return any(path.is_relative_to(resolve(worktree, name)) for name in _PROTECTED)  # the name may be a link
+    return any(path.is_relative_to(resolve(worktree, name)) for name in PROTECTED)  # the name may be a link
 
 
 def needs_no_approval(path: Path, worktree: Path, writes: bool) -> bool:
