@@ -1,0 +1,1 @@
+"""Read the plans that people already have, and turn them into tasks with dependencies."""

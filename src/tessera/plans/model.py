@@ -1,0 +1,59 @@
+"""What a plan file says, independently of its format."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+DONE: Final = "done"
+DROPPED: Final = "dropped"
+
+
+class Place(NamedTuple):
+    """A position in a plan."""
+
+    file: str  # as the user named it
+    line: int  # from 1
+
+    def __str__(self) -> str:
+        return f"{self.file}:{self.line}"
+
+
+@dataclass(eq=False)
+class Item:
+    """One piece of work, or a group of other items."""
+
+    place: Place
+    title: str  # one line, without the box and the settings
+    key: str | None = None  # the id by which the file refers to it, such as "T012" or "1.2"
+    body: str = ""  # the text that belongs to it, without that of its parts
+    headings: tuple[str, ...] = ()  # outermost first
+    skipped: str | None = None  # why it is not run: `DONE`, `DROPPED`, or another short reason
+    priority: int = 0  # higher starts first; equal priorities keep the file's order
+    # It starts after these. A string is another item's key, or else its title. Waiting for an item includes
+    # waiting for its parts, and parts wait for whatever their parent waits for.
+    after: list[Item | str] = field(default_factory=list)
+    parent: Item | None = None  # its title and body are context for this item
+    is_group: bool = False  # only context and order, such as a phase; otherwise it runs after its parts
+    alone: list[str] = field(default_factory=list)
+    effect_class: str | None = None
+    box: int | None = None  # the column of the character inside its `[ ]`, if it has a checkbox
+
+
+class Remark(NamedTuple):
+    """Something that a reader left out or had to guess. Nothing is dropped without one."""
+
+    place: Place
+    text: str
+    is_warning: bool = False  # a possible misreading, which is shown even without --dry-run
+
+
+@dataclass
+class Plan:
+    """The items of a file or directory, in the file's order. Parents precede their parts."""
+
+    format: str
+    items: list[Item] = field(default_factory=list)
+    remarks: list[Remark] = field(default_factory=list)
+    is_sequential: bool = False  # each item waits for the one before it
+    is_excerpt: bool = False  # an export, whose references may lead to items outside it
