@@ -22,7 +22,7 @@ from tessera.swarm import config
 from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tests.swarm.project import Project
 
-TASKS = 8  # for each start of a worker
+TASKS = 5  # for each start of a worker
 OFF = "off"
 VARIANTS: dict[str, dict[str, object]] = {
     OFF: {"enabled": False},
@@ -64,7 +64,8 @@ def main(rounds: int = 3) -> None:
     """Print each variant's median, and its difference from the median without a sandbox."""
     names = list(filter(is_available, VARIANTS))
     starts: dict[tuple[str, str], list[list[float]]] = defaultdict(list)
-    for _ in range(rounds):
+    for number in range(rounds):
+        print(f"round {number + 1} of {rounds}", file=sys.stderr)
         for name in names:
             for column, workspace in WORKSPACES.items():
                 starts[name, column].append(measure(VARIANTS[name], workspace))

@@ -170,7 +170,8 @@ def test_an_edit_during_the_check_blocks_only_the_branch_that_it_touches(project
 def test_a_fast_forward_that_fails_halfway_is_undone(project: Project) -> None:
     """A filter such as that of Git LFS cannot produce the second file in the user's checkout."""
     project.commit(".gitattributes", "*.big filter=download")
-    for setting, value in (("clean", "cat"), ("smudge", "test ! -e offline && cat"), ("required", "true")):
+    smudge = f"! test -e offline -a $(git rev-parse --absolute-git-dir) = {project.path}/.git && cat"
+    for setting, value in (("clean", "cat"), ("smudge", smudge), ("required", "true")):
         project.git("config", f"filter.download.{setting}", value)
     offline = project.write("offline", "")
     finish(project, {"a": {"README": "agent", "z.big": "text"}})

@@ -96,7 +96,7 @@ def resolve(rules: Iterable[tuple[Path, Mode]]) -> tuple[dict[Path, Mode], dict[
     Rules are dropped if their path is missing, if they repeat what a parent has, or if they grant access
     through a link that a sandbox could have written.
     """
-    traced = [(*_trace(path), mode) for path, mode in rules]
+    traced = [(*_trace(path), mode) for path, mode in rules if os.path.exists(path)]
     writable = {real for real, _, mode in traced if mode is Mode.WRITE}
     wanted: dict[Path, Mode] = {}
     links: dict[Path, str] = {}
@@ -106,7 +106,7 @@ def resolve(rules: Iterable[tuple[Path, Mode]]) -> tuple[dict[Path, Mode], dict[
             links |= {} if mode is Mode.HIDDEN else passed
     paths: dict[Path, Mode] = {}
     for path in sorted(wanted, key=lambda path: path.parts):
-        if wanted[path] is not _mode_of(path, paths) and os.path.exists(path):
+        if wanted[path] is not _mode_of(path, paths):
             paths[path] = wanted[path]
     return paths, {link: target for link, target in links.items() if _mode_of(link, paths) is Mode.HIDDEN}
 
