@@ -285,7 +285,7 @@ class Documents(Document):
         self._limit = limit
 
     def _read(self, value: str) -> Any:
-        from tessera.cli.common.json_documents import documents
+        from tessera.core.json_documents import documents
 
         with cast(BinaryIO, click.open_file(value.removeprefix("@"), "rb")) as file:
             return [document for _, document in islice(documents(TextReader(file).read), self._limit + 1)]

@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from tessera.cli.common.json_documents import documents
 from tessera.cli.tasks.task_tables import FIELDS, Table, has_header
+from tessera.core.json_documents import documents
 from tessera.core.text_decoding import NotText, TextReader
 
 TABLES: Final = (".csv", ".tsv", ".tab")

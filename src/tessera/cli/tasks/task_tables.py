@@ -10,20 +10,19 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Set
 from itertools import chain, islice
 from typing import Any, Final
 
 from msgspec import Struct
 
 from tessera.cli.common import csv_cells
+from tessera.core.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
 from tessera.core.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.safe_text import shortened
 from tessera.core.time_parsing import seconds
 
-SEPARATORS: Final = ",;\t|"
-TITLE_ROWS_MAX: Final = 50  # rows allowed above the header
 REQUIRED: Final = frozenset({"queue", "kind"})
 FIELDS: Final = REQUIRED | {
     "brief",
@@ -34,12 +33,9 @@ FIELDS: Final = REQUIRED | {
     "delay_seconds",
     "traceparent",
 }
-_WORD_BREAKS: Final = re.compile(r"[\s_-]+")
 _FAILED_FORMULA: Final = re.compile(r"#(?:N/A|[A-Z]+(?:/0)?[!?])")  # #REF!, #DIV/0!, #NAME?, #N/A
 _INTEGER: Final = re.compile(r"([+-]?\d+)(?:[.,]0{1,2})?", re.ASCII)  # a spreadsheet may add ".00"
 _BETWEEN_IDS: Final = re.compile(r"[,;\s]+")
-
-Row = tuple[int, list[str]]
 
 
 class Column(Struct, frozen=True):
@@ -70,7 +66,7 @@ class Table:
         if not "".join(beginning).strip():
             raise ValueError("the file is empty")
         separator, self._header, names = _header(beginning, defaults.keys())
-        self._rows = _rows(chain(beginning, lines), separator)
+        self._rows = read_rows(chain(beginning, lines), separator)
         if csv_cells.RESULTS_COLUMN in names and not raw:
             names = [csv_cells.unescape(name) for name in names]
             self._rows = ((number, [*map(csv_cells.unescape, cells)]) for number, cells in self._rows)
@@ -133,7 +129,7 @@ def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]
     """
     required = REQUIRED - given
     found = _row_naming(REQUIRED, beginning) or (
-        _row_naming(required, beginning) if required else _first_row(beginning)
+        _row_naming(required, beginning) if required else first_row(beginning)
     )
     if found is None:
         raise ValueError(
@@ -151,37 +147,17 @@ def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[
     Return `(separator, row number, cells)`, or None if there is no such row.
     """
     for separator in SEPARATORS:
-        rows = _rows(beginning, separator, strict=False)
+        rows = read_rows(beginning, separator, strict=False)
         for number, cells in islice(rows, TITLE_ROWS_MAX):
-            if {_field(cell) for cell in cells} >= fields:
+            if {field_name(cell) for cell in cells} >= fields:
                 return separator, number, cells
     return None
-
-
-def _first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
-    """Return the first non-empty row. Try each separator, and use the one that gives the most cells.
-
-    Skip a `sep=` line and any titles. A row counts as a title if it has one cell and the next row is empty.
-    """
-    rows = [
-        (separator, number, cells)
-        for separator in SEPARATORS
-        for number, cells in _rows(beginning, separator, strict=False)
-        if any(cells) and not cells[0].startswith("sep=")
-    ]
-    filled = {number for _, number, cells in rows if "".join(cells).strip(SEPARATORS)}
-    first = min(number for _, number, _ in rows)
-    wide = {number for _, number, cells in rows if sum(map(bool, cells)) > 1}
-    header = min(wide, default=first)
-    if header + 1 in wide and not any(number + 1 in filled for number in filled if number < header):
-        first = header
-    return max((row for row in rows if row[1] == first), key=lambda row: len(row[2]))
 
 
 def _columns(names: list[str], header: int) -> list[Column]:
     columns: list[Column] = []
     for index, name in enumerate(names):
-        field = _field(name)
+        field = field_name(name)
         column = Column(index, name, field if field in FIELDS else None)
         for other in columns:
             if other.name == name or (field in FIELDS and other.field == field):
@@ -189,26 +165,6 @@ def _columns(names: list[str], header: int) -> list[Column]:
         if name:
             columns.append(column)
     return columns
-
-
-def _rows(lines: Iterable[str], separator: str, *, strict: bool = True) -> Iterator[Row]:
-    """Yield numbered rows, starting at 1, with cells stripped and line endings normalized."""
-    rows = csv.reader(lines, delimiter=separator, strict=strict)
-    number = 0
-    while True:
-        number += 1
-        try:
-            cells = next(rows, None)
-        except csv.Error as error:
-            raise ValueError(f"row {number}: {error}: check for a missing or unescaped quote") from error
-        if cells is None:
-            return
-        yield number, [cell.replace("\r\n", "\n").strip() for cell in cells]
-
-
-def _field(name: str) -> str:
-    """Normalize a column name to a field name: `Depends on` becomes `depends_on`."""
-    return _WORD_BREAKS.sub("_", name.strip().lower())
 
 
 def _letters(index: int) -> str:

@@ -1,0 +1,54 @@
+"""Split CSV into rows as spreadsheets save it: with any common separator, and with titles above the header."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+SEPARATORS: Final = ",;\t|"
+TITLE_ROWS_MAX: Final = 50  # rows allowed above the header
+_WORD_BREAKS: Final = re.compile(r"[\s_-]+")
+
+Row = tuple[int, list[str]]
+
+
+def read_rows(lines: Iterable[str], separator: str, *, strict: bool = True) -> Iterator[Row]:
+    """Yield numbered rows, starting at 1, with cells stripped and line endings normalized."""
+    rows = csv.reader(lines, delimiter=separator, strict=strict)
+    number = 0
+    while True:
+        number += 1
+        try:
+            cells = next(rows, None)
+        except csv.Error as error:
+            raise ValueError(f"row {number}: {error}: check for a missing or unescaped quote") from error
+        if cells is None:
+            return
+        yield number, [cell.replace("\r\n", "\n").strip() for cell in cells]
+
+
+def first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
+    """Return the first non-empty row. Try each separator, and use the one that gives the most cells.
+
+    Skip a `sep=` line and any titles. A row counts as a title if it has one cell and the next row is empty.
+    """
+    rows = [
+        (separator, number, cells)
+        for separator in SEPARATORS
+        for number, cells in read_rows(beginning, separator, strict=False)
+        if any(cells) and not cells[0].startswith("sep=")
+    ]
+    filled = {number for _, number, cells in rows if "".join(cells).strip(SEPARATORS)}
+    first = min(number for _, number, _ in rows)
+    wide = {number for _, number, cells in rows if sum(map(bool, cells)) > 1}
+    header = min(wide, default=first)
+    if header + 1 in wide and not any(number + 1 in filled for number in filled if number < header):
+        first = header
+    return max((row for row in rows if row[1] == first), key=lambda row: len(row[2]))
+
+
+def field_name(name: str) -> str:
+    """Normalize a column name to a field name: `Depends on` becomes `depends_on`."""
+    return _WORD_BREAKS.sub("_", name.strip().lower())

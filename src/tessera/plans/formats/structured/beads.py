@@ -1,0 +1,83 @@
+"""Read the `issues.jsonl` of beads, which has one issue on each line."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from tessera.plans.formats.structured.builder import Builder, Entry, body
+from tessera.plans.formats.structured.records import Record, objects
+from tessera.plans.model import Item, Place, Plan
+
+NAME: Final = "beads"
+_PRIORITIES: Final = {"0": 2, "1": 1, "2": 0, "3": -1, "4": -2}  # 0 is the most urgent
+_BLOCKING: Final = frozenset({"blocks", "blocked-by", "waits-for", ""})
+_INFORMATIVE: Final = frozenset(
+    {
+        "related",
+        "relates-to",
+        "discovered-from",
+        "replies-to",
+        "duplicates",
+        "supersedes",
+        "tracks",
+        "caused-by",
+    }
+)
+_NOT_WORK: Final = frozenset({"message", "event", "agent", "role", "rig", "gate", "convoy"})
+
+
+def matches(document: dict[str, Any]) -> bool:
+    """Return True if a JSON object is an issue of beads."""
+    return document.keys() >= {"id", "title", "status", "issue_type"}
+
+
+def read(documents: list[Any], file: str) -> Plan:
+    """Read the issues. If an id occurs twice, as it can after a merge, the last update counts."""
+    builder = Builder(NAME, is_excerpt=True)
+    issues: dict[object, Record] = {}
+    for issue in objects(documents, Place(file, 1)):
+        key = issue.text("id") or id(issue)
+        if earlier := issues.get(key):
+            builder.warn(issue.place, f"{key} occurs more than once: the last update is used")
+            issue = max(issue, earlier, key=lambda version: version.text("updated_at"))
+        issues[key] = issue
+    for issue in issues.values():
+        builder.add(_entry(builder, issue))
+    return builder.finish()
+
+
+def _entry(builder: Builder, issue: Record) -> Entry:
+    item = Item(
+        issue.place,
+        issue.text("title"),
+        key=issue.text("id") or None,
+        body=body(issue.text("description"), issue.sections("design", "acceptance_criteria", "notes")),
+        skipped=_skipped(builder, issue),
+    )
+    priority = issue.text("priority")
+    if not item.skipped:
+        item.priority = (
+            _PRIORITIES[priority] if priority in _PRIORITIES else builder.priority(item.place, priority)
+        )
+    parent, after = issue.text("parent"), []
+    for link in issue.values_of("dependencies"):
+        kind, other = "", str(link)
+        if isinstance(link, Record):
+            kind, other = (
+                link.text("type", "dependency_type").replace("_", "-"),
+                link.text("depends_on_id", "id"),
+            )
+        if kind in _BLOCKING:
+            after.append(other)
+        elif kind in ("parent-child", "parent"):
+            parent = other
+        elif kind not in _INFORMATIVE and not item.skipped:
+            builder.warn(item.place, f"unknown dependency type {kind!r}: such links make no task wait")
+    return Entry(item, parent, after, is_epic=issue.text("issue_type") == "epic")
+
+
+def _skipped(builder: Builder, issue: Record) -> str | None:
+    status = issue.text("status")
+    if status == "pinned" or issue.get("is_template") or issue.text("issue_type") in _NOT_WORK:
+        return "not a work item"
+    return builder.skipped(issue.place, "in progress" if status == "hooked" else status)

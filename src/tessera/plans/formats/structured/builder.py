@@ -1,0 +1,142 @@
+"""Assemble a plan from entries that refer to each other by id, in any order."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.safe_text import shortened
+from tessera.plans import vocabulary
+from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
+
+DEPTH_MAX: Final = 50
+
+
+@dataclass
+class Entry:
+    """An item, and its references as the file writes them."""
+
+    item: Item
+    parent: str = ""
+    after: Sequence[str] = ()
+    before: Sequence[str] = ()  # the entries that it blocks
+    names: Sequence[str] = ()  # how others refer to it. Default: by its key
+    is_epic: bool = False  # it is only a group if it has parts
+
+
+class Builder:
+    """Collects entries and remarks, and links the entries when all are known."""
+
+    def __init__(self, format: str, *, is_excerpt: bool = False) -> None:
+        self.plan = Plan(format, is_excerpt=is_excerpt)
+        self._entries: list[Entry] = []
+        self._warnings: set[str] = set()
+
+    def add(self, entry: Entry) -> None:
+        """Add an entry. One without a title is skipped, with a warning if it is open."""
+        item = entry.item
+        item.title = " ".join(item.title.split())
+        if not item.title:
+            item.title = item.key or "(no title)"
+            if not item.skipped:
+                item.skipped = "no title"
+                self.warn(item.place, f"{item.title} is skipped because it has no title")
+        self._entries.append(entry)
+
+    def warn(self, place: Place, text: str) -> None:
+        """Add a warning, unless the same one was already given for another place."""
+        if text not in self._warnings:
+            self._warnings.add(text)
+            self.plan.remarks.append(Remark(place, text, is_warning=True))
+
+    def skipped(self, place: Place, state: str, what: str = "status") -> str | None:
+        """Return why an item in this state is skipped, or None if it is open. Warn of an unknown state."""
+        meaning = vocabulary.state_of(state) if state else vocabulary.OPEN
+        if meaning is None:
+            self.warn(place, f"unknown {what} {shortened(state, 40)!r}: its items are treated as open")
+        return None if meaning == vocabulary.OPEN else meaning
+
+    def priority(self, place: Place, word: str) -> int:
+        """Return the task priority for a word. Warn of an unknown one."""
+        value = vocabulary.priority_of(word) if word else 0
+        if value is None:
+            self.warn(place, f"unknown priority {shortened(word, 40)!r}: it is treated as medium")
+        return value or 0
+
+    def finish(self) -> Plan:
+        """Link the entries and return the plan. A blocker that is not in the file stays a string."""
+        named: dict[str, Item] = {}
+        for entry in self._entries:
+            for name in filter(None, entry.names or [entry.item.key or ""]):
+                named.setdefault(name, entry.item)
+        for entry in self._entries:
+            self._link(entry, named)
+        self.plan.items = _parents_first([entry.item for entry in self._entries])
+        for item in self.plan.items:
+            self._drop_implied_links(item)
+            self._adjust_state(item)
+        parents = {item.parent for item in self.plan.items}
+        for entry in self._entries:
+            entry.item.is_group = entry.is_epic and entry.item in parents
+        return self.plan
+
+    def _link(self, entry: Entry, named: dict[str, Item]) -> None:
+        item = entry.item
+        item.after += [named.get(name, name) for name in entry.after]
+        for name in entry.before:
+            if name in named:
+                named[name].after.append(item)
+        if entry.parent:
+            item.parent = named.get(entry.parent)
+            if item.parent is None and not item.skipped:
+                self.plan.remarks.append(Remark(item.place, f"the parent {entry.parent} is not in the file"))
+
+    def _drop_implied_links(self, item: Item) -> None:
+        """Drop links between an item and its own parts, which would be cycles. The parts always run first."""
+        ancestors = _ancestors(item)
+        kept: list[Item | str] = []
+        for other in dict.fromkeys(item.after):
+            if other in ancestors:
+                if not item.skipped:
+                    self.warn(item.place, f"{item.key} is blocked by its own parent: that link is ignored")
+            elif isinstance(other, str) or item not in _ancestors(other):
+                kept.append(other)
+        item.after = kept
+
+    def _adjust_state(self, item: Item) -> None:
+        """Apply what the parent and the blockers say about whether an item runs."""
+        if item.skipped == vocabulary.BLOCKED and any(
+            isinstance(other, Item) and other.skipped not in (DONE, DROPPED) for other in item.after
+        ):
+            item.skipped = None  # its dependencies hold it back
+        if not item.skipped and item.parent and item.parent.skipped in (DROPPED, vocabulary.DEFERRED):
+            item.skipped = item.parent.skipped
+        if item.skipped in (vocabulary.BLOCKED, vocabulary.IN_REVIEW):
+            self.warn(item.place, f"items that are {item.skipped} are skipped: reopen them to run them")
+
+
+def body(description: str, sections: Iterable[tuple[str, str]] = ()) -> str:
+    """Join a description and labelled sections, leaving out empty ones."""
+    labelled = (f"{label}:\n{text}" for label, text in sections if text)
+    return "\n\n".join(filter(None, [description, *labelled]))
+
+
+def _ancestors(item: Item) -> list[Item]:
+    found: list[Item] = []
+    parent = item.parent
+    while parent is not None:
+        if len(found) == DEPTH_MAX:
+            raise InvalidRequest(
+                f"{item.place}: the parents of {item.key or item.title} form a cycle, "
+                f"or have more than {DEPTH_MAX} levels"
+            )
+        found.append(parent)
+        parent = parent.parent
+    return found
+
+
+def _parents_first(items: list[Item]) -> list[Item]:
+    """Keep the order, but move each parent before its first part."""
+    return list(dict.fromkeys(each for item in items for each in [*reversed(_ancestors(item)), item]))

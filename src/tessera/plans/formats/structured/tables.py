@@ -1,0 +1,84 @@
+"""Read the rows of a CSV export by column name. A name may repeat, with one value in each column."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from tessera.core.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, read_rows
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import BRIEF_BYTES_MAX
+from tessera.plans.model import Place
+
+_HEAD_CHARS: Final = 256 << 10
+_MARKDOWN: Final = re.compile(r"```|~~~|[-*+] |#+ ")
+_TABLE_RULE: Final = re.compile(r"[\s|:]*-+[\s:]*\|")
+
+
+class Header(NamedTuple):
+    """The row that names the columns."""
+
+    separator: str
+    number: int
+    names: list[str]  # normalized, such as `issue_key`
+
+
+class Row(NamedTuple):
+    """The non-empty cells of a row, by normalized column name."""
+
+    place: Place
+    cells: dict[str, list[str]]
+
+    def text(self, *names: str) -> str:
+        """Return the first value in these columns, or "" if they are empty."""
+        return next(iter(self.values_of(*names)), "")
+
+    def values_of(self, *names: str) -> list[str]:
+        """Return all values in these columns."""
+        return [cell for name in names for cell in self.cells.get(name, ())]
+
+
+def first_lines(text: str) -> list[str]:
+    """Return the lines among which a header can be."""
+    csv.field_size_limit(BRIEF_BYTES_MAX)
+    return list(islice(io.StringIO(text[:_HEAD_CHARS], newline=""), 2 * TITLE_ROWS_MAX))
+
+
+def header(text: str, matches: Callable[[set[str]], bool]) -> Header | None:
+    """Find the first row whose column names match. A table inside a Markdown document does not count."""
+    lines = first_lines(text)
+    for separator in SEPARATORS:
+        for number, cells in islice(read_rows(lines, separator, strict=False), TITLE_ROWS_MAX):
+            names = [field_name(cell) for cell in cells]
+            if matches(set(names)):
+                is_markdown = separator == "|" and _TABLE_RULE.match("".join(lines[number : number + 1]))
+                return None if is_markdown else Header(separator, number, names)
+            if cells and _MARKDOWN.match(cells[0]):
+                break
+    return None
+
+
+def rows(text: str, file: str, head: Header) -> Iterator[Row]:
+    """Yield the non-empty rows below the header. Raise `InvalidRequest` for malformed CSV."""
+    reader = csv.reader(io.StringIO(text, newline=""), delimiter=head.separator, strict=True)
+    place = Place(file, 1)
+    try:
+        for number, cells in enumerate(reader, 1):
+            if any(cell.strip() for cell in cells[len(head.names) :]) and number > head.number:
+                raise InvalidRequest(
+                    f"{place}: the row has more cells than the header: "
+                    "put quotes around any cell that contains the separator"
+                )
+            named: dict[str, list[str]] = {}
+            for name, cell in zip(head.names, cells, strict=False):
+                if cell := cell.strip():
+                    named.setdefault(name, []).append(cell.replace("\r\n", "\n").replace("\r", "\n"))
+            if named and number > head.number and [*map(field_name, cells[:3])] != head.names[:3]:
+                yield Row(place, named)  # exports that were joined repeat their header
+            place = Place(file, reader.line_num + 1)
+    except csv.Error as error:
+        raise InvalidRequest(f"{place}: invalid CSV: {error}: check for a missing quote") from None

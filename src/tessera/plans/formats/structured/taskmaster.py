@@ -1,0 +1,80 @@
+"""Read Taskmaster's `tasks.json`: `{"TAG": {"tasks": […]}}`, or the legacy `{"tasks": […]}`."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import Any, Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.plans.formats.structured.builder import Builder, Entry, body
+from tessera.plans.formats.structured.records import Record, objects
+from tessera.plans.model import DONE, Item, Place, Plan
+
+NAME: Final = "taskmaster"
+_OWN_FIELDS: Final = frozenset({"dependencies", "subtasks", "testStrategy", "details"})
+
+
+def matches(document: dict[str, Any]) -> bool:
+    """Return True if a JSON object has Taskmaster's tasks, at the top or under a tag."""
+    tasks = [task for tag in _tags(document).values() for task in tag["tasks"] if isinstance(task, dict)]
+    if not tasks:
+        return "master" in _tags(document)
+    return any(task.keys() >= {"id", "title", "status"} and task.keys() & _OWN_FIELDS for task in tasks)
+
+
+def read(documents: list[Any], file: str) -> Plan:
+    """Read the tasks and subtasks of every tag."""
+    builder = Builder(NAME)
+    tags = [tag for document in objects(documents, Place(file, 1)) for tag in _tags(document).items()]
+    if not tags:
+        raise InvalidRequest(f"{file}:1: not a Taskmaster file: there is no array 'tasks'")
+    for name, tag in tags:
+        for task in tag.records("tasks"):
+            _add(builder, task, name)
+    plan = builder.finish()
+    in_use = list(dict.fromkeys(item.headings for item in plan.items if not item.skipped))
+    if len(in_use) > 1:
+        names = ", ".join(headings[0] if headings else "master" for headings in in_use)
+        builder.warn(Place(file, 1), f"several tags have open tasks, and all of them are read: {names}")
+    return plan
+
+
+def _tags(document: dict[str, Any]) -> dict[str, Any]:
+    tags = {"master": document} if isinstance(document.get("tasks"), list) else {}
+    for name, tag in document.items():
+        if isinstance(tag, dict) and isinstance(tag.get("tasks"), list):
+            tags[f"{name} (tag)" if name in tags else name] = tag
+    return tags
+
+
+def _add(
+    builder: Builder, task: Record, tag: str, parent: Item | None = None, siblings: Container[str] = ()
+) -> None:
+    """Add a task and its subtasks. Ids count within a tag, and those of subtasks within their task."""
+    prefix = "" if tag == "master" else f"{tag}/"
+
+    def key(reference: str) -> str:
+        is_sibling = parent is not None and reference in siblings and "." not in reference
+        return f"{parent.key}.{reference}" if parent and is_sibling else prefix + reference
+
+    item = Item(
+        task.place,
+        task.text("title", "description"),
+        key=key(task.text("id")) if task.text("id") else None,
+        body=body(task.text("description"), task.sections("details", "acceptanceCriteria", "testStrategy")),
+        headings=(tag,) if prefix else (),
+        skipped=builder.skipped(task.place, task.text("status")),
+        parent=parent,
+    )
+    if parent and parent.skipped and not item.skipped:
+        if parent.skipped == DONE:
+            builder.warn(task.place, f"task {parent.key} is done, so its open subtasks are skipped")
+        item.skipped = parent.skipped
+    if not item.skipped:
+        word = task.text("priority")
+        item.priority = parent.priority if parent and not word else builder.priority(task.place, word)
+    builder.add(Entry(item, after=[key(str(other)) for other in task.values_of("dependencies")]))
+    subtasks = task.records("subtasks")
+    ids = {subtask.text("id") for subtask in subtasks}
+    for subtask in subtasks:
+        _add(builder, subtask, tag, item, ids)

@@ -1,0 +1,62 @@
+"""The words that issue trackers and planning tools use for states and priorities."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tessera.plans.model import DONE, DROPPED
+
+OPEN: Final = "open"
+DEFERRED: Final = "deferred"
+BLOCKED: Final = "marked as blocked"
+IN_REVIEW: Final = "in review"
+
+_STATE_WORDS: Final = {
+    OPEN: "open, opened, reopened, new, to do, todo, to dos, todos, pending, backlog, product backlog, "
+    "sprint backlog, ready, ready for development, ready for dev, selected for development, planned, "
+    "not started, unstarted, triage, next, up next, next up, in progress, inprogress, doing, started, active, "
+    "wip, in development, incomplete, tasks, bugs, "
+    "offen, zu erledigen, in arbeit, in bearbeitung, à faire, a faire, en cours, por hacer, pendiente, "
+    "tareas por hacer, en curso, en progreso, en proceso, a fazer, fazendo, em andamento, da fare, in corso, "
+    "te doen, bezig, do zrobienia, w toku, к выполнению, нужно сделать, в работе, в процессе, "
+    "待办, 进行中, 未着手, 進行中, 할 일, 진행 중",
+    DONE: "done, closed, complete, completed, finished, resolved, fixed, merged, shipped, released, deployed, "
+    "delivered, implemented, "
+    "erledigt, fertig, abgeschlossen, geschlossen, terminé, terminée, terminés, fait, fini, hecho, terminado, "
+    "finalizado, finalizada, completado, cerrado, feito, concluído, concluido, concluída, fatto, completato, "
+    "klaar, gereed, afgerond, klart, færdig, ferdig, valmis, zrobione, gotowe, hotovo, kész, tamamlandı, bitti, "
+    "selesai, готово, сделано, выполнено, закрыт, 完成, 已完成, 完了, 완료",
+    DROPPED: "cancelled, canceled, dropped, rejected, declined, duplicate, invalid, obsolete, abandoned, "
+    "wont do, wont fix, wontfix, will not do, not doing, not planned, cannot reproduce, skipped, deleted, "
+    "removed, tombstone, archive, archived, trash, verworfen, abgebrochen, annulé, cancelado",
+    DEFERRED: "deferred, postponed, on hold, paused, icebox, someday",
+    BLOCKED: "blocked",
+    IN_REVIEW: "review, in review, code review, in code review, under review, needs review, ready for review",
+}
+_STATES: Final = {word: state for state, words in _STATE_WORDS.items() for word in words.split(", ")}
+_PRIORITY_WORDS: Final = {
+    3: "blocker",
+    2: "highest, urgent, critical, very high, p0",
+    1: "high, major, p1",
+    0: "medium, normal, none, no priority, p2",
+    -1: "low, minor, p3",
+    -2: "lowest, trivial, very low, p4",
+}
+_PRIORITIES: Final = {word: value for value, words in _PRIORITY_WORDS.items() for word in words.split(", ")}
+
+
+def state_of(name: str) -> str | None:
+    """Return `OPEN`, or the reason why an item in this state is skipped. Return None if it is unknown."""
+    return _STATES.get(_words(name))
+
+
+def priority_of(name: str) -> int | None:
+    """Return the task priority for a word such as "High". Medium is 0. Return None if it is unknown."""
+    return _PRIORITIES.get(_words(name))
+
+
+def _words(name: str) -> str:
+    """Drop case, punctuation, emoji and separate numbers: "3. Won't Do!" becomes "wont do"."""
+    words = re.findall(r"[^\W_]+", re.sub("['\u2019]", "", name.lower()))
+    return " ".join(word for word in words if not word.isdigit())
