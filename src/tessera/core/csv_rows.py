@@ -1,4 +1,4 @@
-"""Split CSV into rows as spreadsheets save it: with any common separator, and with titles above the header."""
+"""Split CSV into rows as spreadsheets save it, with any common separator and with title rows."""
 
 from __future__ import annotations
 
