@@ -39,6 +39,16 @@ class Item:
     effect_class: str | None = None
     box: int | None = None  # the column of the character inside its `[ ]`, if it has a checkbox
 
+    @property
+    def is_open(self) -> bool:
+        """True if the item becomes a task."""
+        return self.skipped is None and not self.is_group
+
+    @property
+    def label(self) -> str:
+        """The item's name in messages."""
+        return self.key or repr(self.title[:60])
+
 
 class Remark(NamedTuple):
     """Something that a reader left out or had to guess. Nothing is dropped without one."""
@@ -57,3 +67,4 @@ class Plan:
     remarks: list[Remark] = field(default_factory=list)
     is_sequential: bool = False  # each item waits for the one before it
     is_excerpt: bool = False  # an export, whose references may lead to items outside it
+    text: str = field(default="", repr=False)  # the whole file, which `reading` fills in

@@ -1,0 +1,88 @@
+"""The identity of an item, from which its task gets its id.
+
+It consists of the file, the headings, the parents and the title. The box, the line, the body and the
+dependencies are not part of it. Changing how it is computed would run finished tasks again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import Counter
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from tessera.plans.model import Item, Plan
+
+ID_PREFIX: Final = "do-"
+SOURCE: Final = "plan_item"  # the key of `Source` in a brief
+_DEPENDENCIES: Final = re.compile(r"\((?:depends on|blocked by)[^()]*\)")
+_DECORATION: Final = re.compile(r"\(\d+/\d+\)|[*_`:\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]")
+
+
+class Source(Struct, frozen=True, omit_defaults=True):
+    """The item that a task was made from. It is stored in the task's brief."""
+
+    id: str
+    file: str  # relative to its repository, or else absolute; empty for a pipe
+    title: str  # a digest
+    section: str  # a digest of the headings
+    heading: str = ""  # a digest of the innermost heading
+    alone: tuple[str, ...] = ()
+
+
+def sources_of(plan: Plan) -> dict[Item, Source]:
+    """Return the source of each item, including finished ones."""
+    name_of, digest_of = cache(_name_of), cache(text_digest)
+    sources: dict[Item, Source] = {}
+    seen: Counter[str] = Counter()
+    paths: dict[Item | None, str] = {None: ""}
+    for item in plan.items:
+        file, title = name_of(item.place.file), text_digest(item.title)
+        headings = [digest_of(heading) for heading in item.headings]
+        section = digest(*headings)
+        paths[item] = digest(paths[item.parent], title)
+        if plan.is_excerpt and item.key is not None:  # the next export has another name and other sections
+            name = digest(item.key, title)
+        else:
+            name = digest(file, section, paths[item])
+        seen[name] += 1
+        item_id = ID_PREFIX + digest(name, str(seen[name]))
+        sources[item] = Source(item_id, file, title, section, "".join(headings[-1:]), tuple(item.alone))
+    return sources
+
+
+def source_in(brief: object) -> Source | None:
+    """Return the source that a brief records, or None if the task was not made from a plan."""
+    try:
+        return msgspec.convert(brief.get(SOURCE), Source) if isinstance(brief, dict) else None
+    except msgspec.ValidationError:
+        return None
+
+
+def text_digest(text: str) -> str:
+    """Hash a title or heading, ignoring case, spacing, emphasis, progress marks and dependencies."""
+    return digest(*_DECORATION.sub("", _DEPENDENCIES.sub("", text.casefold())).split())
+
+
+def digest(*parts: str) -> str:
+    """Return a short hash of some strings."""
+    return hashlib.sha256("\0".join(parts).encode(errors="replace")).hexdigest()[:12]
+
+
+def repository_of(path: Path) -> Path | None:
+    """Return the root of the checkout that contains an absolute path."""
+    return next((directory for directory in path.parents if (directory / ".git").exists()), None)
+
+
+def _name_of(file: str) -> str:
+    """Return a name for a file that is the same from every directory and in every clone."""
+    path = Path(file).resolve()
+    if not path.is_file():
+        return ""
+    root = repository_of(path)
+    return str(path.relative_to(root) if root else path).encode(errors="replace").decode()

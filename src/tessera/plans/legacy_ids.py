@@ -1,0 +1,95 @@
+"""Recognize the tasks that earlier releases made from a list, so that they do not run again.
+
+Those releases hashed an item's whole text as their line-based parser saw it. This is what remains of that
+parser. Its mistakes are part of the ids, so do not fix them.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+from tessera.plans.identity import ID_PREFIX
+
+_ITEM: Final = re.compile(r"\s*(?:[-*+]|\d+[.)])\s+(?:\[(?P<box>[ xX-])\](?!\()\s*)?(?P<text>.*)")
+_BLOCKS: Final = {"<!--": "-->", "```": "```", "~~~": "~~~"}
+_TEXT: Final = re.compile(r"\s*[^\s#>|<].*[^\s:=*_-]\s*")
+_SETTINGS: Final = re.compile(r"(?:\s*\S+=(?:enola|tceffe)(?=\s))*\s*")  # matches the reversed line
+_PART_OF: Final = "\n\nIt is a part of: "
+_PARENT_CHARS_MAX: Final = 64 << 10  # hashing more for each part would take quadratic time
+
+
+@dataclass
+class LegacyItem:
+    """A list item or a line of plain text, as earlier releases read it."""
+
+    lines: list[str]
+    indent: int = 0
+    parent: LegacyItem | None = None
+
+    @cached_property
+    def text(self) -> str:
+        """The item's text without the settings at the end of its first line."""
+        first, newline, below = "\n".join(self.lines).strip().partition("\n")
+        settings = _SETTINGS.match(first[::-1])
+        return first[: len(first) - (settings.end() if settings else 0)] + newline + below
+
+    @cached_property
+    def first_line(self) -> str:
+        """The first line of `text`."""
+        return self.text.partition("\n")[0]
+
+    @property
+    def outline(self) -> tuple[str, str]:
+        """The first lines of the item and its parent, which survive the addition of notes."""
+        return self.first_line, self.parent.first_line if self.parent else ""
+
+    @property
+    def task_id(self) -> str:
+        """The id of the item's task."""
+        text = self.text + (_PART_OF + self.parent.text[:_PARENT_CHARS_MAX] if self.parent else "")
+        return ID_PREFIX + hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
+
+
+def outline_of(text: str) -> tuple[str, str]:
+    """Return `LegacyItem.outline` for the text of a stored brief."""
+    return text.partition("\n")[0], text.partition(_PART_OF)[2].partition("\n")[0]
+
+
+def items_by_line(text: str) -> dict[int, LegacyItem]:
+    """Return the items of a list by the number of their first line."""
+    lines, numbers = text.splitlines(), [1]
+    for line in text.splitlines(keepends=True):  # which also splits at form feeds and the like
+        numbers.append(numbers[-1] + line.endswith("\n"))
+    if not any(map(_ITEM.match, lines)):
+        return {number: LegacyItem([line]) for number, line in zip(numbers, lines, strict=False)}
+    items: dict[int, LegacyItem] = {}
+    last: LegacyItem | None = None
+    for number, before, line, is_in_block in zip(numbers, ["", *lines], lines, _blocks(lines), strict=False):
+        bullet, indent = None if is_in_block else _ITEM.match(line), len(line) - len(line.lstrip())
+        is_continuation = before.strip() and not (bullet or is_in_block) and _TEXT.fullmatch(line)
+        while last is not None and indent <= last.indent and line.strip() and not is_continuation:
+            last = last.parent
+        if bullet and (bullet["box"] or last is None):
+            last = items[number] = LegacyItem([bullet["text"]], indent, last)
+        elif last is not None:
+            last.lines.append(line[min(indent, last.indent) :].rstrip())
+    return items
+
+
+def _blocks(lines: list[str]) -> Iterator[bool]:
+    """Yield True for each line in a comment or code block."""
+    end, is_indented = "", False
+    for line in lines:
+        if is_indented and line[:1].strip():
+            end = ""
+        rest = line.lstrip()
+        if not end and (opening := next(filter(rest.startswith, _BLOCKS), None)):
+            end, is_indented, rest = _BLOCKS[opening], rest != line, rest.removeprefix(opening)
+        yield bool(end)
+        if end in rest:
+            end = ""

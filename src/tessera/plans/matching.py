@@ -1,0 +1,144 @@
+"""Find the stored task that each item of a plan has already become."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.library import Tessera
+from tessera.plans import identity, legacy_ids
+from tessera.plans.identity import Source
+from tessera.plans.model import Item, Plan, Remark
+from tessera.queue.models import TaskView
+
+REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
+_OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
+_REMOVED: Final = "removed by retention"  # in the error for a task of which only the id remains
+
+
+class StoredTasks:
+    """A snapshot of a queue."""
+
+    def __init__(self, store: Tessera, queue: str) -> None:
+        self._store = store
+        self.by_id = {task.task_id: task for task in _all_tasks(store, queue)}  # oldest first
+        self._successors = {task.requeued_from: task for task in self.by_id.values() if task.requeued_from}
+        self.from_plans = [task for task in self.by_id.values() if _OWN_ID.fullmatch(task.task_id)]
+
+    def latest(self, task_id: str) -> TaskView | None:
+        """Return a task or, if it was requeued, its last successor. Return None if it is not stored."""
+        task = self._successors.get(task_id) or self.by_id.get(task_id)
+        while task is not None and task.task_id in self._successors:
+            task = self._successors[task.task_id]
+        return task
+
+    def is_taken(self, task_id: str) -> bool:
+        """Return True if a task has this id, even in another queue or after retention has removed it."""
+        if task_id not in self.by_id:
+            try:
+                self.by_id[task_id] = self._store.task(task_id, follow=True)
+            except NotFound as error:
+                return _REMOVED in error.detail
+        return True
+
+
+def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
+    """Return the id under which each open item was stored. Add a warning for each match that is a guess."""
+    sources = identity.sources_of(plan)
+    unclaimed = {  # a replacement overwrites its predecessor
+        source.id: (source, task.task_id)
+        for task in stored.from_plans
+        if (source := identity.source_in(task.brief))
+    }
+    found: dict[Item, str] = {}
+    for item, source in sources.items():
+        if source.id in unclaimed:
+            found[item] = unclaimed.pop(source.id)[1]
+        elif item.is_open and stored.is_taken(source.id):
+            found[item] = source.id
+    missing = {item: source for item, source in sources.items() if item.is_open and item not in found}
+    found |= _moved(plan, missing, list(unclaimed.values()))
+    found |= _legacy(plan, [item for item in missing if item not in found], stored)
+    return {item: task_id for item, task_id in found.items() if item.is_open}
+
+
+def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source, str]]) -> dict[Item, str]:
+    """Match items that have moved to another heading or parent, or whose file was renamed."""
+    if not missing or not unclaimed:
+        return {}
+    headings = {identity.text_digest(line.strip("# ")) for line in plan.text.split("\n")} | {""}
+    headings |= {identity.text_digest(text) for item in plan.items for text in item.headings[-1:]}
+    former_name = _former_name(missing, [source for source, _ in unclaimed])
+    candidates: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+    for source, task_id in reversed(unclaimed):
+        candidates[source.file, source.title, source.section].append(task_id)
+        if source.heading in headings:  # otherwise, one section has replaced another
+            candidates[source.file, source.title, ""].append(task_id)
+    found: dict[str, Item] = {}
+    for is_same_section in (True, False):
+        matched = set(found.values())
+        for item, source in missing.items():
+            ids = candidates[former_name or source.file, source.title, source.section * is_same_section]
+            while ids and ids[-1] in found:
+                ids.pop()
+            if ids and item not in matched:
+                found[ids.pop()] = item
+    for task_id, item in found.items():
+        text = f"{item.label} seems to have moved, and is still the task {task_id}. Reword it for a new task"
+        plan.remarks.append(Remark(item.place, text, is_warning=True))
+    return {item: task_id for task_id, item in found.items()}
+
+
+def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> str | None:
+    """Return the name of a file that no longer exists, and that had most of these items."""
+    wanted = {(source.section, source.title) for source in missing.values()}
+    shared = Counter(source.file for source in unclaimed if (source.section, source.title) in wanted)
+    root = identity.repository_of(Path(next(iter(missing)).place.file).resolve()) or Path.cwd()
+    for file, count in shared.most_common():
+        if count > max(1, len(missing) / 2) and not (root / file).exists():
+            return file
+    return None
+
+
+def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
+    """Match tasks of earlier releases, which made one task of all items with the same text."""
+    by_line = legacy_ids.items_by_line(plan.text) if missing else {}
+    items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
+    listed = {old.task_id for old in by_line.values()}
+    edited = {
+        legacy_ids.outline_of(str(task.brief.get("do"))): task.task_id
+        for task in stored.from_plans
+        if identity.SOURCE not in task.brief and task.task_id not in listed
+    }
+    found: dict[str, Item] = {}
+    for item in missing:
+        old = by_line.get(item.place.line)
+        if old is None or items_per_line[item.place.line] > 1 or not _has_title(old.text, item):
+            continue
+        task_id = old.task_id if stored.is_taken(old.task_id) else edited.get(old.outline)
+        task = stored.by_id.get(task_id or "")
+        if task_id is not None and not (task and identity.SOURCE in task.brief):
+            found.setdefault(task_id, item)
+    return {item: task_id for task_id, item in found.items()}
+
+
+def _has_title(text: str, item: Item) -> bool:
+    """Return False for a line that only starts an item, such as the first of a JSON object."""
+    return all(word in text for word in re.findall(r"[A-Za-z]+", item.title)[:2])
+
+
+def _all_tasks(store: Tessera, queue: str) -> Iterator[TaskView]:
+    after = None
+    while True:
+        try:
+            page = store.tasks(queue, limit=PAGE_MAX, after=after)
+        except NotFound:  # the queue has not been created yet
+            return
+        yield from page.tasks
+        if (after := page.next) is None:
+            return

@@ -1,0 +1,82 @@
+"""Read a plan from a file or a directory, detecting its encoding and its format."""
+
+from __future__ import annotations
+
+import io
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.text_decoding import TextReader
+from tessera.plans.formats import markdown, structured
+from tessera.plans.model import Plan
+
+BYTES_MAX: Final = 16 << 20  # of a file, or of a directory's files together
+
+
+def read(path: Path, format: str | None = None, encoding: str | None = None) -> Plan:
+    """Read a plan.
+
+    Args:
+        path: A file, a pipe, or a directory of Backlog.md task files.
+        format: The name of the format. Default: detected from the content.
+        encoding: The name of the encoding. Default: UTF-8, UTF-16 or UTF-32.
+
+    Raises:
+        InvalidRequest: The plan is too large, is not text, or is not in a known format.
+    """
+    if format is not None and format not in (names := (*markdown.FORMATS, *structured.FORMATS)):
+        raise InvalidRequest(f"--format: {format!r} is not a known format. Use one of: {', '.join(names)}")
+    try:
+        if path.is_dir():
+            return _read_directory(path, format, encoding)
+        return parse(_decode(path, _bytes_of(path, BYTES_MAX), encoding), str(path), format)
+    except OSError as error:
+        raise InvalidRequest(f"{error.filename or path}: cannot read it: {error.strerror}") from None
+
+
+def parse(text: str, file: str, format: str | None = None) -> Plan:
+    """Return the plan in a text whose lines end with line feeds. `file` is its name in messages."""
+    plan = None if format in markdown.FORMATS else structured.read(text, file, format)
+    if plan is None:
+        if format in structured.FORMATS:
+            raise InvalidRequest(f"{file}: this is not in the format {format}. Omit --format to detect it")
+        plan = markdown.read(text, file, format)
+    plan.text = text
+    return plan
+
+
+def _read_directory(path: Path, format: str | None, encoding: str | None) -> Plan:
+    directory = next(filter(Path.is_dir, (path / "backlog" / "tasks", path / "tasks")), path)
+    files = sorted(file for file in directory.iterdir() if file.suffix.lower() == ".md" and file.is_file())
+    if (listed := path / "tasks.md") in files:  # a feature of spec-kit, Kiro or OpenSpec
+        return read(listed, format, encoding)
+    if not files:
+        raise InvalidRequest(f"{directory}: this directory has no Markdown files. Name the plan's file")
+    texts, remaining = [], BYTES_MAX
+    for file in files:
+        data = _bytes_of(file, remaining)
+        remaining -= len(data)
+        texts.append((str(file), _decode(file, data, encoding)))
+    plan = markdown.read_directory(texts)
+    if format not in (None, plan.format):
+        raise InvalidRequest(f"{path}: a directory cannot be read as {format}. Name the plan's file")
+    return plan
+
+
+def _bytes_of(path: Path, bytes_max: int) -> bytes:
+    with path.open("rb") as file:
+        data = file.read(bytes_max + 1)
+    if len(data) > bytes_max:
+        raise InvalidRequest(f"{path}: the plan is larger than {BYTES_MAX >> 20} MiB. Split it into several")
+    return data
+
+
+def _decode(path: Path, data: bytes, encoding: str | None) -> str:
+    try:
+        text = "".join(iter(TextReader(io.BytesIO(data), encoding).read, ""))
+    except (ValueError, LookupError) as error:
+        raise InvalidRequest(f"{path}: {error}") from None
+    if "\0" in text:
+        raise InvalidRequest(f"{path}: this is not text, because it contains null bytes. Save it as UTF-8")
+    return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")

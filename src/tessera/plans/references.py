@@ -1,0 +1,81 @@
+"""Resolve the keys and titles by which the items of a plan refer to each other."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from tessera.core.errors import InvalidRequest
+from tessera.plans.model import DONE, Item, Plan, Remark
+
+
+def resolve(plan: Plan) -> dict[Item, list[Item]]:
+    """Return the items that each item waits for, and add remarks about doubtful references to the plan.
+
+    Raise `InvalidRequest` if unfinished work has an ambiguous reference, or an unknown one in a plan that is
+    not an excerpt.
+    """
+    index = _Index(plan)
+    unfinished: set[Item | None] = set()
+    for item in reversed(plan.items):
+        if item.is_open or item in unfinished:
+            unfinished.update((item, item.parent))
+    resolved: dict[Item, list[Item]] = {}
+    for item in plan.items:
+        resolved[item] = []
+        for reference in item.after:
+            found = [reference] if isinstance(reference, Item) else index.find(reference)
+            if len(found) == 1:
+                if item not in ancestors(found[0]):  # a parent already waits for its parts
+                    resolved[item].append(found[0])
+                if item in unfinished and found[0].skipped not in (None, DONE) and isinstance(reference, str):
+                    text = f"does not wait for {reference!r}, which is skipped ({found[0].skipped})"
+                    plan.remarks.append(Remark(item.place, f"{item.label} {text}", is_warning=True))
+            elif item in unfinished:
+                plan.remarks.append(_unresolved(plan, item, str(reference), found))
+    return resolved
+
+
+def ancestors(item: Item, count_max: int = 32) -> Iterator[Item]:
+    """Yield an item's nearest ancestors, starting with its parent. The limit keeps deep plans linear."""
+    for _ in range(count_max):
+        if item.parent is None:
+            return
+        item = item.parent
+        yield item
+
+
+class _Index:
+    """The items by key and by title. An exact key takes precedence; otherwise, case is ignored."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._by_key: dict[str, list[Item]] = defaultdict(list)
+        self._by_folded_key: dict[str, list[Item]] = defaultdict(list)
+        self._by_title: dict[str, list[Item]] = defaultdict(list)
+        for item in plan.items:
+            if item.key is not None:
+                self._by_key[item.key].append(item)
+                self._by_folded_key[_folded(item.key)].append(item)
+            self._by_title[_folded(item.title)].append(item)
+
+    def find(self, reference: str) -> list[Item]:
+        folded = _folded(reference)
+        return self._by_key[reference] or self._by_folded_key[folded] or self._by_title[folded]
+
+
+def _folded(text: str) -> str:
+    return " ".join(text.casefold().split()).removeprefix("#")
+
+
+def _unresolved(plan: Plan, item: Item, reference: str, found: list[Item]) -> Remark:
+    problem = f"{item.label} depends on {reference!r}"
+    if found:
+        raise InvalidRequest(
+            f"{item.place}: {problem}, which could be {found[0].place} or {found[1].place}."
+            " Give them different ids"
+        )
+    if not plan.is_excerpt:
+        raise InvalidRequest(
+            f"{item.place}: {problem}, but no item has that id or title. Correct or remove the reference"
+        )
+    return Remark(item.place, f"{problem}, which is not in this file, so it does not wait", is_warning=True)

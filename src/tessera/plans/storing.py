@@ -1,0 +1,197 @@
+"""Store the tasks of a plan, and bring those that have not started up to date.
+
+Every write can be repeated, and dependencies are stored first, so running again completes an interrupted run.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final
+
+from tessera.core.errors import Forbidden, ScopeDenied
+from tessera.library import Tessera
+from tessera.plans import identity, matching
+from tessera.plans.model import Item, Remark
+from tessera.plans.tasks import JOIN, PlannedTask
+from tessera.queue.models import TaskView
+
+_UNSTARTED: Final = ("ready", "waiting")
+
+
+class Status(StrEnum):
+    """How an item relates to the store. The values appear in the output."""
+
+    NEW = "new"
+    DONE = "already done"
+    QUEUED = "already queued"
+    UPDATED = "updated"  # its text or priority is edited in place
+    REPLACED = "replaced"  # the store cannot edit dependencies, locks or the effect class
+    FAILED = "failed earlier"
+    CANCELLED = "cancelled earlier"
+
+
+@dataclass
+class Counts:
+    """The status of each open item, and the unstarted tasks from plans that none of them matches."""
+
+    statuses: dict[Item, Status] = field(default_factory=dict)
+    unlisted: list[TaskView] = field(default_factory=list)
+
+    @property
+    def totals(self) -> Counter[Status]:
+        """The number of items with each status."""
+        return Counter(self.statuses.values())
+
+
+def compare(store: Tessera, planned: Sequence[PlannedTask], queue: str) -> Counts:
+    """Return what `store` would do, without writing. Add warnings to the plan, and update the tasks' ids."""
+    return _Changes(store, planned, queue).counts
+
+
+def store(store: Tessera, planned: Sequence[PlannedTask], queue: str | None = None) -> Counts:
+    """Store the tasks that are new or have changed. Add warnings to the plan, and update the tasks' ids.
+
+    `queue` is needed only to find the unlisted tasks if `planned` is empty.
+    """
+    queue = planned[0].request["queue"] if planned else queue
+    if queue is None:
+        return Counts()
+    changes = _Changes(store, planned, queue)
+    changes.write()
+    return changes.counts
+
+
+class _Changes:
+    """The differences between a plan and a queue."""
+
+    def __init__(self, store: Tessera, planned: Sequence[PlannedTask], queue: str) -> None:
+        self._store = store
+        self._queue = queue
+        self._stored = stored = matching.StoredTasks(store, queue)
+        self._ids: dict[str, str] = {}  # from the planned id to the one in the store
+        self._new: dict[str, PlannedTask] = {}
+        self._edited: dict[str, PlannedTask] = {}
+        self._replaced: dict[str, PlannedTask] = {}
+        self._fingerprints: dict[str, int] = {}
+        self.counts = Counts()
+        matched = matching.match(planned[0].plan, stored) if planned else {}
+        for task in planned:
+            self._add(task, None if task.is_join else matched.get(task.item))
+        listed = {*matched.values()}
+        self.counts.unlisted = [
+            task for task in stored.from_plans if task.state in _UNSTARTED and task.task_id not in listed
+        ]
+
+    def write(self) -> None:
+        try:
+            self._cancel_replaced()
+            for task_id, task in self._edited.items():
+                fields = {name: task.request[name] for name in ("brief", "title", "priority")}
+                self._store.edit_tasks([task_id], **fields)
+        except (Forbidden, ScopeDenied) as error:
+            place = next(iter((self._replaced | self._edited).values())).item.place
+            raise type(error)(
+                f"{place}: the item has changed since it was stored, and this API key may not edit tasks."
+                " Use an admin key, or undo the change"
+            ) from None
+        needed: set[str] = set()
+        for task in reversed(self._new.values()):
+            if not task.is_join or task.task_id in needed:
+                needed.update((task.task_id, *task.request.get("depends_on", ())))
+        for task in self._new.values():  # the tasks of a batch would be equally old, and start in any order
+            if task.task_id in needed:
+                self._store.enqueue(task.request)
+
+    def _add(self, task: PlannedTask, stored_id: str | None) -> None:
+        planned_id, request = task.task_id, task.request
+        after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
+        if "depends_on" in request:
+            request["depends_on"] = after
+        if task.is_join:
+            task.task_id = f"{JOIN}-{identity.digest(*after)}"
+            while self._stored.is_taken(task.task_id) and not self._is_usable(task.task_id):
+                task.task_id = f"{JOIN}-{identity.digest(task.task_id)}"
+            self._new[task.task_id] = task
+            self._fingerprints[task.task_id] = self._fingerprint(after)
+        else:
+            status = self.counts.statuses[task.item] = self._status(task, stored_id, after)
+            if status is Status.REPLACED:
+                task.task_id = identity.ID_PREFIX + identity.digest(planned_id, str(stored_id))
+            elif stored_id is not None:
+                task.task_id = stored_id
+            if status in (Status.NEW, Status.REPLACED):
+                self._new[task.task_id] = task
+        request["task_id"] = task.task_id
+        if task.task_id in self._new:
+            self._ids[planned_id] = task.task_id
+        elif latest := self._stored.latest(task.task_id):  # nothing can wait for a removed task
+            self._ids[planned_id] = latest.task_id
+
+    def _is_usable(self, join_id: str) -> bool:
+        join = self._stored.latest(join_id)
+        return join is not None and join.state != "cancelled"
+
+    def _status(self, task: PlannedTask, stored_id: str | None, after: list[str]) -> Status:
+        if stored_id is None:
+            return Status.NEW
+        old = self._stored.latest(stored_id)
+        if old is None or old.state == "done":
+            return Status.DONE
+        if old.state == "cancelled":
+            return Status.REPLACED if old.cancel_reason == matching.REPLACED else Status.CANCELLED
+        if old.state == "dead":
+            _warn(task, f"failed earlier. To retry it: tessera requeue {old.task_id}")
+            return Status.FAILED
+        if old.queue != self._queue:
+            _warn(task, f"is already on the queue {old.queue}, and stays there")
+            return Status.QUEUED
+        request, source = task.request, identity.source_in(old.brief)
+        has_new_rules = (
+            self._fingerprint(after) != self._fingerprint(old.depends_on)
+            or request.get("effect_class", "read") != old.effect_class
+            or (source is not None and list(source.alone) != task.item.alone)
+        )
+        has_new_text = source is not None and request["brief"]["do"] != old.brief.get("do")
+        if old.attempts or old.state not in _UNSTARTED or old.task_id != stored_id:
+            if has_new_rules or has_new_text:
+                _warn(task, f"has already started, so changes do not reach it. Add a note to {old.task_id}")
+        elif has_new_rules:
+            self._replaced[stored_id] = task
+            return Status.REPLACED
+        elif has_new_text or request["priority"] != old.priority:
+            self._edited[stored_id] = task
+            return Status.UPDATED
+        return Status.QUEUED
+
+    def _fingerprint(self, task_ids: Iterable[str]) -> int:
+        """Return a number that identifies the unfinished work among some tasks, however it is joined."""
+        total = 0
+        for task_id in task_ids:
+            if task_id not in self._fingerprints:
+                task = self._stored.latest(task_id)
+                if task is None:
+                    value = hash(task_id) if task_id in self._new else 0
+                elif task.kind == JOIN:
+                    value = self._fingerprint(task.depends_on)
+                else:
+                    value = 0 if task.state == "done" else hash(task.task_id)
+                self._fingerprints[task_id] = value
+            total += self._fingerprints[task_id]
+        return total
+
+    def _cancel_replaced(self) -> None:
+        """Cancel dependents first, because a task becomes ready when its dependencies are cancelled."""
+        obsolete: dict[str, None] = {}
+        for task in self._stored.by_id.values():
+            is_obsolete_join = task.kind == JOIN and not obsolete.keys().isdisjoint(task.depends_on)
+            if task.task_id in self._replaced or is_obsolete_join:
+                obsolete[task.task_id] = None
+        if obsolete:
+            self._store.cancel_tasks(list(reversed(obsolete)), matching.REPLACED)
+
+
+def _warn(task: PlannedTask, text: str) -> None:
+    task.plan.remarks.append(Remark(task.item.place, f"{task.item.label} {text}", is_warning=True))

@@ -1,0 +1,117 @@
+"""Turn a plan into validated task requests."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+
+from tessera.core import decoding_errors
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import BRIEF_BYTES_MAX, PRIORITY_MAX
+from tessera.plans import graph, identity, references
+from tessera.plans.model import Item, Plan
+from tessera.queue.models import TaskSpec
+from tessera.queue.titles import TITLE_CHARS
+
+JOIN: Final = "join"  # the kind of a task that has no work and only waits for its dependencies
+JOIN_PREFIX: Final = "join-"
+CONTEXT_CHARS_MAX: Final = 4_000  # of the parents' bodies, which are copied into the brief of each part
+_NAME_CHARS_MAX: Final = 200  # of a heading or a parent's title
+_PARENTS_MAX: Final = 6
+_BYTES_MAX: Final = BRIEF_BYTES_MAX - (64 << 10)  # leaves room for the reason why work is sent back
+
+
+@dataclass(eq=False)
+class PlannedTask:
+    """A task that is ready to be stored."""
+
+    plan: Plan = field(repr=False)
+    item: Item  # for a join, the first item that needs it
+    task_id: str  # `storing` replaces it if the store has the task under another id
+    request: dict[str, Any]  # the fields of `enqueue`
+    is_join: bool = False
+
+
+def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
+    """Return the tasks of a plan in the order in which they start, and add remarks to the plan.
+
+    Raise `InvalidRequest`, with the place, for a cycle, an unknown reference, or a task that is not valid.
+    """
+    sources = identity.sources_of(plan)
+    planned: dict[graph.Step, PlannedTask] = {}
+    for step in graph.steps_of(plan):
+        item, after = step.item, [planned[earlier] for earlier in step.after]
+        depends_on = [task.task_id for task in after]
+        if step.is_join:
+            task_id = JOIN_PREFIX + identity.digest(*depends_on)
+            request = _join_request(after)
+        else:
+            task_id = sources[item].id
+            request = {"kind": kind, **_request(item, sources[item])}
+        request |= {"queue": queue, "task_id": task_id}
+        _validate(item, request)
+        if depends_on:
+            request["depends_on"] = depends_on
+        planned[step] = PlannedTask(plan, item, task_id, request, step.is_join)
+    return list(planned.values())
+
+
+def _request(item: Item, source: identity.Source) -> dict[str, Any]:
+    request: dict[str, Any] = {
+        "title": _shortened(item.title, TITLE_CHARS) or None,
+        "brief": {"do": _text(item, source.file), identity.SOURCE: msgspec.to_builtins(source)},
+        "priority": max(-PRIORITY_MAX, min(item.priority, PRIORITY_MAX - 1)),
+    }
+    if item.alone:
+        request["alone"] = item.alone
+    if item.effect_class is not None:
+        request["effect_class"] = item.effect_class
+    return request
+
+
+def _join_request(after: list[PlannedTask]) -> dict[str, Any]:
+    return {
+        "kind": JOIN,
+        "title": f"Wait for {len(after)} tasks",
+        "brief": {JOIN: len(after)},
+        "priority": PRIORITY_MAX,  # it takes no time, and must not delay the tasks that wait for it
+        "effect_class": after[0].request.get("effect_class", "read"),  # one that some agent takes
+    }
+
+
+def _text(item: Item, file: str) -> str:
+    """Return what an agent is told: the item, where it is in the plan, and what it is a part of."""
+    origin = [f"Plan: {file}"] if file else []
+    if item.headings:
+        origin.append("Section: " + " > ".join(_shortened(text, _NAME_CHARS_MAX) for text in item.headings))
+    if item.key is not None:
+        origin.append(f"Item: {item.key}")
+    paragraphs = [item.title, item.body.strip("\n"), "\n".join(origin)]
+    remaining = CONTEXT_CHARS_MAX
+    for parent in references.ancestors(item, _PARENTS_MAX):
+        body = _shortened(parent.body, remaining).strip("\n") if remaining > 0 else ""
+        remaining -= len(body)
+        if body or parent.title not in item.headings:
+            paragraphs += [f"It is a part of: {_shortened(parent.title, _NAME_CHARS_MAX)}", body]
+    return "\n\n".join(filter(None, paragraphs))
+
+
+def _shortened(text: str, chars_max: int) -> str:
+    return text if len(text) <= chars_max else text[: chars_max - 1] + "…"
+
+
+def _validate(item: Item, request: dict[str, Any]) -> None:
+    try:
+        size = len(msgspec.json.encode(request["brief"]))
+        msgspec.convert(request, TaskSpec)
+    except UnicodeEncodeError:
+        raise InvalidRequest(f"{item.place}: the item has a lone surrogate escape. Remove it") from None
+    except msgspec.ValidationError as error:
+        problem, name = decoding_errors.expected(error, TaskSpec)
+        raise InvalidRequest(f"{item.place}: {name.replace('effect_class', 'effect')}: {problem}") from None
+    if size > _BYTES_MAX:
+        raise InvalidRequest(
+            f"{item.place}: the item is larger than {_BYTES_MAX >> 10} KiB. Move its details into a file"
+        )
