@@ -33,6 +33,8 @@ class Source(Struct, frozen=True, omit_defaults=True):
     section: str  # a digest of the headings
     heading: str = ""  # a digest of the innermost heading
     alone: tuple[str, ...] = ()
+    format: str | None = None  # if the user chose it
+    encoding: str | None = None
 
 
 def sources_of(plan: Plan) -> dict[Item, Source]:
@@ -44,7 +46,7 @@ def sources_of(plan: Plan) -> dict[Item, Source]:
     for item in plan.items:
         file, title = name_of(item.place.file), text_digest(item.title)
         headings = [digest_of(heading) for heading in item.headings]
-        section = digest(*headings)
+        section, heading = digest(*headings), "".join(headings[-1:])
         paths[item] = digest(paths[item.parent], title)
         if plan.is_excerpt and item.key is not None:  # the next export has another name and other sections
             name = digest(item.key, title)
@@ -52,7 +54,9 @@ def sources_of(plan: Plan) -> dict[Item, Source]:
             name = digest(file, section, paths[item])
         seen[name] += 1
         item_id = ID_PREFIX + digest(name, str(seen[name]))
-        sources[item] = Source(item_id, file, title, section, "".join(headings[-1:]), tuple(item.alone))
+        sources[item] = Source(
+            item_id, file, title, section, heading, tuple(item.alone), plan.given_format, plan.given_encoding
+        )
     return sources
 
 

@@ -67,4 +67,7 @@ class Plan:
     remarks: list[Remark] = field(default_factory=list)
     is_sequential: bool = False  # each item waits for the one before it
     is_excerpt: bool = False  # an export, whose references may lead to items outside it
-    text: str = field(default="", repr=False)  # the whole file, which `reading` fills in
+    # Filled in by `reading`: the whole file, and the format and encoding if the user chose them.
+    text: str = field(default="", repr=False)
+    given_format: str | None = None
+    given_encoding: str | None = None

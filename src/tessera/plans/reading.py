@@ -30,9 +30,12 @@ def read(path: Path, format: str | None = None, encoding: str | None = None) -> 
     try:
         if path.is_dir():
             return _read_directory(path, format, encoding)
-        return parse(_decode(path, _bytes_of(path, BYTES_MAX), encoding), str(path), format)
+        data = _bytes_of(path, BYTES_MAX)
     except OSError as error:
         raise InvalidRequest(f"{error.filename or path}: cannot read it: {error.strerror}") from None
+    plan = parse(decode(data, str(path), encoding), str(path), format)
+    plan.given_encoding = encoding
+    return plan
 
 
 def parse(text: str, file: str, format: str | None = None) -> Plan:
@@ -42,7 +45,7 @@ def parse(text: str, file: str, format: str | None = None) -> Plan:
         if format in structured.FORMATS:
             raise InvalidRequest(f"{file}: this is not in the format {format}. Omit --format to detect it")
         plan = markdown.read(text, file, format)
-    plan.text = text
+    plan.text, plan.given_format = text, format
     return plan
 
 
@@ -57,7 +60,7 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
     for file in files:
         data = _bytes_of(file, remaining)
         remaining -= len(data)
-        texts.append((str(file), _decode(file, data, encoding)))
+        texts.append((str(file), decode(data, str(file), encoding)))
     plan = markdown.read_directory(texts)
     if format not in (None, plan.format):
         raise InvalidRequest(f"{path}: a directory cannot be read as {format}. Name the plan's file")
@@ -72,11 +75,12 @@ def _bytes_of(path: Path, bytes_max: int) -> bytes:
     return data
 
 
-def _decode(path: Path, data: bytes, encoding: str | None) -> str:
+def decode(data: bytes, file: str, encoding: str | None = None) -> str:
+    """Decode a plan, and convert its line ends to line feeds."""
     try:
         text = "".join(iter(TextReader(io.BytesIO(data), encoding).read, ""))
     except (ValueError, LookupError) as error:
-        raise InvalidRequest(f"{path}: {error}") from None
+        raise InvalidRequest(f"{file}: {error}") from None
     if "\0" in text:
-        raise InvalidRequest(f"{path}: this is not text, because it contains null bytes. Save it as UTF-8")
+        raise InvalidRequest(f"{file}: this is not text, because it contains null bytes. Save it as UTF-8")
     return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")

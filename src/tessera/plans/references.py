@@ -28,8 +28,8 @@ def resolve(plan: Plan) -> dict[Item, list[Item]]:
             if len(found) == 1:
                 if item not in ancestors(found[0]):  # a parent already waits for its parts
                     resolved[item].append(found[0])
-                if item in unfinished and found[0].skipped not in (None, DONE) and isinstance(reference, str):
-                    text = f"does not wait for {reference!r}, which is skipped ({found[0].skipped})"
+                if item in unfinished and found[0].skipped not in (None, DONE):
+                    text = f"does not wait for {found[0].label}, which is skipped ({found[0].skipped})"
                     plan.remarks.append(Remark(item.place, f"{item.label} {text}", is_warning=True))
             elif item in unfinished:
                 plan.remarks.append(_unresolved(plan, item, str(reference), found))

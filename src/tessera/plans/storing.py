@@ -15,7 +15,7 @@ from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
 from tessera.plans import identity, matching
 from tessera.plans.model import Item, Remark
-from tessera.plans.tasks import JOIN, PlannedTask
+from tessera.plans.tasks import JOIN_KIND, JOIN_PREFIX, PlannedTask
 from tessera.queue.models import TaskView
 
 _UNSTARTED: Final = ("ready", "waiting")
@@ -111,9 +111,9 @@ class _Changes:
         if "depends_on" in request:
             request["depends_on"] = after
         if task.is_join:
-            task.task_id = f"{JOIN}-{identity.digest(*after)}"
+            task.task_id = JOIN_PREFIX + identity.digest(*after)
             while self._stored.is_taken(task.task_id) and not self._is_usable(task.task_id):
-                task.task_id = f"{JOIN}-{identity.digest(task.task_id)}"
+                task.task_id = JOIN_PREFIX + identity.digest(task.task_id)
             self._new[task.task_id] = task
             self._fingerprints[task.task_id] = self._fingerprint(after)
         else:
@@ -174,7 +174,7 @@ class _Changes:
                 task = self._stored.latest(task_id)
                 if task is None:
                     value = hash(task_id) if task_id in self._new else 0
-                elif task.kind == JOIN:
+                elif task.kind == JOIN_KIND:
                     value = self._fingerprint(task.depends_on)
                 else:
                     value = 0 if task.state == "done" else hash(task.task_id)
@@ -186,7 +186,7 @@ class _Changes:
         """Cancel dependents first, because a task becomes ready when its dependencies are cancelled."""
         obsolete: dict[str, None] = {}
         for task in self._stored.by_id.values():
-            is_obsolete_join = task.kind == JOIN and not obsolete.keys().isdisjoint(task.depends_on)
+            is_obsolete_join = task.kind == JOIN_KIND and not obsolete.keys().isdisjoint(task.depends_on)
             if task.task_id in self._replaced or is_obsolete_join:
                 obsolete[task.task_id] = None
         if obsolete:

@@ -15,7 +15,7 @@ from tessera.plans.model import Item, Plan
 from tessera.queue.models import TaskSpec
 from tessera.queue.titles import TITLE_CHARS
 
-JOIN: Final = "join"  # the kind of a task that has no work and only waits for its dependencies
+JOIN_KIND: Final = "tessera.join"  # a task without work, which a swarm completes without an agent
 JOIN_PREFIX: Final = "join-"
 CONTEXT_CHARS_MAX: Final = 4_000  # of the parents' bodies, which are copied into the brief of each part
 _NAME_CHARS_MAX: Final = 200  # of a heading or a parent's title
@@ -73,9 +73,9 @@ def _request(item: Item, source: identity.Source) -> dict[str, Any]:
 
 def _join_request(after: list[PlannedTask]) -> dict[str, Any]:
     return {
-        "kind": JOIN,
+        "kind": JOIN_KIND,
         "title": f"Wait for {len(after)} tasks",
-        "brief": {JOIN: len(after)},
+        "brief": {"dependencies": len(after)},
         "priority": PRIORITY_MAX,  # it takes no time, and must not delay the tasks that wait for it
         "effect_class": after[0].request.get("effect_class", "read"),  # one that some agent takes
     }
@@ -83,7 +83,7 @@ def _join_request(after: list[PlannedTask]) -> dict[str, Any]:
 
 def _text(item: Item, file: str) -> str:
     """Return what an agent is told: the item, where it is in the plan, and what it is a part of."""
-    origin = [f"Plan: {file}"] if file else []
+    origin = [f"Plan: {file} (do only this item, and do not mark it as done there)"] if file else []
     if item.headings:
         origin.append("Section: " + " > ".join(_shortened(text, _NAME_CHARS_MAX) for text in item.headings))
     if item.key is not None:

@@ -7,6 +7,7 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
+from tessera.plans.identity import SOURCE
 from tessera.queue.models import Handover, Lease, Outcome
 from tessera.swarm import blockers
 from tessera.swarm.git.worktrees import TaskBranch
@@ -50,6 +51,7 @@ def first(
     `preamble` is the user's text for every task. `situation` has paragraphs about the worktree's state.
     """
     brief, returned = split_brief(lease.brief)
+    brief = {name: value for name, value in brief.items() if name != SOURCE}
     parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", _as_text(brief)]
     if returned is not None:
         parts.append(
