@@ -1,0 +1,54 @@
+"""Read plans written in Markdown or plain text, and detect their format from the content."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.plans.formats.markdown import (
+    backlog,
+    bullets,
+    checklist,
+    kiro,
+    lines,
+    openspec,
+    ralph,
+    spec_kit,
+    steps,
+    tables,
+)
+from tessera.plans.formats.markdown.backlog import read_directory
+from tessera.plans.formats.markdown.document import Document
+from tessera.plans.formats.markdown.outline import parse
+from tessera.plans.model import Plan
+
+__all__ = ["FORMATS", "read", "read_directory"]
+
+# How to recognize and read each format, most specific first.
+_READERS: Final[dict[str, tuple[Callable[[Document], bool], Callable[[Document], Plan]]]] = {
+    module.NAME: (module.matches, module.read)
+    for module in (backlog, spec_kit, kiro, steps, openspec, ralph, checklist, tables, lines, bullets)
+}
+FORMATS: Final = tuple(_READERS)
+
+
+def read(text: str, file: str, format: str | None = None) -> Plan:
+    """Return the plan in a text. `format` is one of `FORMATS`, and is detected by default.
+
+    Raise `InvalidRequest` if the text is a document without a list of tasks, or cannot be parsed.
+    """
+    document = parse(text, file)
+    name = format or next((name for name, (matches, _) in _READERS.items() if matches(document)), None)
+    if name is None:
+        raise InvalidRequest(
+            f"{file}:1: found no checklist, bullet list or table with a Task column. "
+            f"Write each task as '- [ ] text', or pass --format {lines.NAME} to make every line a task."
+        )
+    plan = _READERS[name][1](document)
+    if name != backlog.NAME:
+        plan.remarks += document.remarks
+    if document.is_sequential is not None:
+        plan.is_sequential = document.is_sequential
+    plan.remarks.sort(key=lambda remark: remark.place.line)
+    return plan

@@ -1,0 +1,121 @@
+"""Backlog.md: a file for each task, with its fields in the front matter."""
+
+from __future__ import annotations
+
+import math
+import re
+from pathlib import PurePath
+from typing import Any, Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.plans import settings
+from tessera.plans.formats.markdown import front_matter, marks
+from tessera.plans.formats.markdown.document import Document, split_lines
+from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
+
+NAME: Final = "backlog"
+_MARKER: Final = re.compile(r"<!-- [A-Z_:]+:(?:BEGIN|END) -->")
+_DIRECTORIES: Final = {"completed": DONE, "archive": DROPPED, "drafts": "draft"}
+_OTHER_DIRECTORIES: Final = ("decisions", "docs", "milestones")
+
+
+def matches(document: Document) -> bool:
+    """Return True if the front matter has a task's id, title and status."""
+    return _is_task(document.lines[: document.start])
+
+
+def read(document: Document) -> Plan:
+    """Return the file's single task. Its acceptance criteria are part of its text."""
+    return _plan([(document.file, document.lines)])
+
+
+def read_directory(files: list[tuple[str, str]]) -> Plan:
+    """Return the tasks in a directory, given each file's name and text. Other files are reported."""
+    tasks, remarks = [], []
+    for name, text in sorted(files, key=lambda file: _natural(file[0])):
+        lines = split_lines(text)
+        if (
+            _is_task(lines[: front_matter.length(lines)])
+            and PurePath(name).parent.name not in _OTHER_DIRECTORIES
+        ):
+            tasks.append((name, lines))
+        else:
+            text = "Ignored: a Backlog.md task has front matter with id, title and status."
+            remarks.append(Remark(Place(name, 1), text, is_warning=PurePath(name).stem.lower() != "readme"))
+    plan = _plan(tasks)
+    plan.remarks += remarks
+    return plan
+
+
+def _is_task(lines: list[str]) -> bool:
+    return front_matter.names(lines) >= {"id", "title", "status"}
+
+
+def _plan(files: list[tuple[str, list[str]]]) -> Plan:
+    plan = Plan(NAME, is_excerpt=True)
+    found = [_task(name, lines, plan.remarks) for name, lines in files]
+    found.sort(key=lambda task: _ordinal(task[1]))
+    # Ids are compared by number, because files keep referring to "task-7" after the prefix changes.
+    by_id = {_number(item.key or ""): item for item, _ in sorted(found, key=lambda task: not task[0].skipped)}
+    for item, fields in found:
+        if by_id[_number(item.key or "")] is not item and item.skipped:
+            item.key = None  # the id of an archived task is reused
+        item.after += (by_id.get(_number(name), name) for name in _texts(fields, "dependencies"))
+        for name in _texts(fields, "parent_task_id"):
+            parent = by_id.get(_number(name))
+            if parent and _number(item.key or "").startswith(f"{_number(name)}."):
+                item.parent = parent
+            elif parent and parent is not item:
+                parent.after.append(item)
+    ordered: dict[Item, None] = {}
+    for item, _ in found:
+        family = [item]
+        while family[-1].parent:
+            family.append(family[-1].parent)
+        ordered |= dict.fromkeys(reversed(family))
+    plan.items = list(ordered)
+    return plan
+
+
+def _task(name: str, lines: list[str], remarks: list[Remark]) -> tuple[Item, dict[str, Any]]:
+    start = front_matter.length(lines)
+    fields = front_matter.fields(lines[:start], name)
+    key, title, status, priority = (
+        " ".join(_texts(fields, field)) for field in ("id", "title", "status", "priority")
+    )
+    if not title:
+        raise InvalidRequest(f"{name}:1: this Backlog.md task has no title. Add one to its front matter.")
+    body = "\n".join(line for line in lines[start:] if not _MARKER.fullmatch(line.strip())).strip()
+    item = Item(Place(name, 1), " ".join(title.split()), key or None, body, priority=marks.priority(priority))
+    directory = next(filter(None, map(_DIRECTORIES.get, PurePath(name).parts[-3:-1])), None)
+    item.skipped = marks.of_status(status) or directory or ("draft" if status.lower() == "draft" else None)
+    if not item.skipped and not marks.is_open(status):
+        text = f"The status '{status}' is unknown, so this task will run. Set it to Done to skip it."
+        remarks.append(Remark(item.place, text, is_warning=True))
+    remarks += settings.take(item)
+    return item, fields
+
+
+def _texts(fields: dict[str, Any], name: str) -> list[str]:
+    value = fields.get(name)
+    return [
+        text for text in (value if isinstance(value, list) else [value]) if text and isinstance(text, str)
+    ]
+
+
+def _number(key: str) -> str:
+    """Return an id without its prefix and leading zeros, such as "7.1" for "TASK-007.01"."""
+    prefix = "draft" if key.lower().startswith("draft") else ""
+    return prefix + ".".join(part.lstrip("0") for part in re.findall(r"\d+", key)) or key
+
+
+def _ordinal(fields: dict[str, Any]) -> float:
+    try:
+        return float("".join(_texts(fields, "ordinal")))
+    except ValueError:
+        return math.inf
+
+
+def _natural(name: str) -> str:
+    """Return a sort key that puts "task-9" before "task-10"."""
+    return re.sub(r"\d+", lambda number: number[0].zfill(9), name)

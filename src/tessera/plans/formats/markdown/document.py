@@ -1,0 +1,110 @@
+"""The parts of a Markdown file that the readers use. Line indexes start at 0."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from tessera.plans.model import Place, Remark
+
+
+def split_lines(text: str) -> list[str]:
+    """Split a text at the line ends that Markdown knows, which are fewer than `str.splitlines` knows."""
+    return re.split(r"\r\n?|\n", text.removeprefix("\ufeff"))
+
+
+@dataclass(eq=False)
+class Section:
+    """A heading, with the text that is below it and outside any list."""
+
+    line: int
+    level: int  # 0 before the first heading
+    path: tuple[str, ...]  # the enclosing headings, and its own
+    parent: Section | None = None
+    prose: list[int] = field(default_factory=list)
+
+    @property
+    def title(self) -> str:
+        """The text of its heading."""
+        return self.path[-1] if self.path else ""
+
+
+@dataclass(eq=False)
+class Entry:
+    """A list item."""
+
+    line: int
+    indent: int
+    marker: str  # such as "-" or "2."; empty for a checkbox without a bullet
+    text: str  # the first line, after the marker and the checkbox
+    section: Section
+    parent: Entry | None = None
+    label: str | None = None  # a line such as "Backend:" that introduces its list
+    mark: str | None = None  # what is inside its checkbox
+    box: int | None = None  # the column of that character
+    is_optional: bool = False  # `[ ]*`
+    lines: list[int] = field(default_factory=list)  # its other lines, without those of nested items
+
+
+@dataclass
+class Table:
+    """A table, with the line and cells of each row."""
+
+    line: int
+    section: Section
+    columns: list[str]
+    rows: list[tuple[int, list[str]]] = field(default_factory=list)
+
+
+@dataclass
+class Document:
+    """A parsed file."""
+
+    file: str
+    lines: list[str]
+    start: int = 0  # the first line after the front matter
+    sections: list[Section] = field(default_factory=list)
+    entries: list[Entry] = field(default_factory=list)
+    tables: list[Table] = field(default_factory=list)
+    code: set[int] = field(default_factory=set)  # lines in fenced blocks
+    comments: set[int] = field(default_factory=set)
+    remarks: list[Remark] = field(default_factory=list)
+    is_sequential: bool | None = None  # as declared in the front matter or a comment
+
+    @cached_property
+    def boxes(self) -> list[Entry]:
+        """The entries that have a checkbox."""
+        return [entry for entry in self.entries if entry.mark is not None]
+
+    @property
+    def is_markdown(self) -> bool:
+        """True if the file's name says that it is Markdown."""
+        return self.file.lower().endswith((".md", ".markdown", ".mdx"))
+
+    @property
+    def has_commented_list(self) -> bool:
+        """True if a comment contains a list item."""
+        return any(self.lines[line].lstrip().startswith(("- ", "* ")) for line in self.comments)
+
+    def place(self, line: int) -> Place:
+        """Return the position of a line."""
+        return Place(self.file, line + 1)
+
+    def remark(self, line: int, text: str, *, is_warning: bool = False) -> None:
+        """Record something that was left out or guessed."""
+        self.remarks.append(Remark(self.place(line), text, is_warning))
+
+    def text(self, lines: list[int], indent: int = 0) -> str:
+        """Join lines in order, with up to `indent` columns removed and gaps shortened to one empty line."""
+        kept: list[str] = []
+        previous = -1
+        for index in sorted(lines):
+            line = self.lines[index].rstrip()
+            if not line and index not in self.code:
+                continue
+            if kept and index > previous + 1 and not self.lines[index - 1].strip():
+                kept.append("")
+            kept.append(line[min(indent, len(line) - len(line.lstrip())) :])
+            previous = index
+        return "\n".join(kept).rstrip()

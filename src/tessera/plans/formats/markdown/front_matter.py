@@ -1,0 +1,52 @@
+"""The YAML block at the top of a Markdown file."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from tessera.core.errors import InvalidRequest
+
+_FIELD: Final = re.compile(r"[\w-]+:(?:\s|$)")
+_ORDER: Final = re.compile(r"(?:sequential: *+(true|yes|false|no)|order: *+(sequential|parallel))\b", re.I)
+_HANDLE: Final = re.compile(r"^( *+- ++|\w++: ++\[?)(@[\w.-]++)", re.M)  # common, but invalid without quotes
+_SIZE_MAX: Final = 65_536
+
+
+def length(lines: list[str]) -> int:
+    """Return the number of lines of the front matter, including its delimiters, or 0 if there is none."""
+    if lines[0].rstrip() != "---":
+        return 0
+    end = next((index for index, line in enumerate(lines) if index and line.rstrip() in ("---", "...")), 0)
+    first = next((line for line in lines[1:end] if line.strip() and not line.startswith("#")), "")
+    return end + 1 if _FIELD.match(first) else 0
+
+
+def names(lines: list[str]) -> set[str]:
+    """Return the names of the top-level fields."""
+    return {line.partition(":")[0] for line in lines if _FIELD.match(line)}
+
+
+def is_sequential(lines: list[str]) -> bool | None:
+    """Return the order declared by `sequential: true` or `order: sequential`, or None if there is none."""
+    order = next(filter(None, map(_ORDER.match, lines)), None)
+    return order and (order[1] or order[2]).lower() in ("true", "yes", "sequential")
+
+
+def fields(lines: list[str], file: str) -> dict[str, Any]:
+    """Return the fields, with every scalar as a string. Raise `InvalidRequest` if they are not valid YAML."""
+    import yaml  # slow to import, and few plans need it
+
+    text = _HANDLE.sub(r"\1'\2'", "\n".join(lines[1:-1]))
+    if len(text) > _SIZE_MAX:
+        raise InvalidRequest(f"{file}:1: the front matter exceeds {_SIZE_MAX:,} characters. Shorten it.")
+    try:
+        found = yaml.BaseLoader(text).get_single_data()
+    except (yaml.YAMLError, RecursionError) as error:
+        mark = getattr(error, "problem_mark", None)
+        cause = getattr(error, "problem", "it cannot be parsed")
+        raise InvalidRequest(
+            f"{file}:{mark.line + 2 if mark else 1}: the front matter is not valid YAML ({cause}). "
+            "Put values that contain punctuation in quotes."
+        ) from None
+    return found if isinstance(found, dict) else {}

@@ -1,0 +1,121 @@
+"""Turn list entries into plan items. Shared by the formats that are lists."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Collection
+from functools import lru_cache
+from itertools import pairwise
+from typing import Final
+
+from tessera.plans import settings
+from tessera.plans.formats.markdown import marks, references
+from tessera.plans.formats.markdown.document import Document, Entry
+from tessera.plans.model import DONE, DROPPED, Item
+
+_WORD: Final = re.compile(r"\w")
+_of_heading: Final = lru_cache(maxsize=64)(marks.of_heading)
+
+
+def of_boxes(document: Document, of_box: Callable[[str], str | None] = marks.of_box) -> dict[Entry, Item]:
+    """Return an item for each checkbox, and a group for each plain bullet that has checkboxes below it."""
+    chosen: set[Entry] = set()
+    for box in document.boxes:
+        entry: Entry | None = box
+        while entry and entry not in chosen:
+            chosen.add(entry)
+            entry = entry.parent
+    items = of_entries(document, chosen)
+    for entry, item in items.items():
+        item.is_group = entry.mark is None
+        if entry.mark is not None:
+            item.skipped = _why_skipped(document, entry, item, of_box(entry.mark))
+        elif _of_heading(item.title) == DROPPED or marks.is_struck(item.title):
+            item.skipped = DROPPED
+    return items
+
+
+def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Item]:
+    """Return an item for each chosen entry. Other entries become the text of the item that encloses them."""
+    owners: dict[Entry | None, Entry] = {}
+    lines: dict[Entry, list[int]] = {}
+    for entry in document.entries:
+        if entry in chosen:
+            owners[entry], lines[entry] = entry, list(entry.lines)
+        elif owner := owners.get(entry.parent):
+            owners[entry] = owner
+            lines[owner] += [*entry.lines, *([entry.line] if entry.line != owner.line else [])]
+    items: dict[Entry, Item] = {}
+    for entry, own in lines.items():
+        title, body = entry.text, document.text(list(set(own)), entry.indent)
+        if not title or entry.line in document.code:
+            title, _, body = f"{title}\n{body}".strip().partition("\n")
+        headings = (*entry.section.path, entry.label) if entry.label else entry.section.path
+        parent = items.get(entry.parent) if entry.parent else None
+        items[entry] = Item(
+            document.place(entry.line), title, body=body, headings=headings, parent=parent, box=entry.box
+        )
+        if not _WORD.search(title + body):
+            items[entry].skipped = "empty"
+    return items
+
+
+def under_heading(item: Item) -> str | None:
+    """Return `DONE` or `DROPPED` if one of an item's headings says so."""
+    return next(filter(None, map(_of_heading, item.headings)), None)
+
+
+def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
+    """Give items their ids, settings and stated dependencies, and return them."""
+    found = list(items.values())
+    keys = [references.key_of(item.title) or entry.marker[:-1] or None for entry, item in items.items()]
+    counts = Counter(keys)
+    for item in found:
+        if item.parent and item.parent.skipped == DROPPED:
+            item.skipped = item.skipped or DROPPED
+        document.remarks += settings.take(item)
+    explicit = {item.key for item in found}
+    for item, key in zip(found, keys, strict=True):
+        if item.key is None and counts[key] == 1 and key not in explicit:
+            item.key = key
+    references.link(document, found)
+    return found
+
+
+def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | None) -> str | None:
+    if by_box == DONE or item.skipped:
+        return item.skipped or DONE
+    if marks.is_struck(item.title):
+        return DROPPED
+    reason = by_box or under_heading(item) or marks.of_text(item.title)
+    if by_box or reason == DONE:
+        cause = f"its checkbox is [{entry.mark}]" if by_box else "its text or heading says that it is done"
+        advice = "Change it to [ ]" if by_box else "Remove that mark or move the item"
+        document.remark(entry.line, f"Skipped because {cause}. {advice} to run it.", is_warning=True)
+    return reason or ("optional" if entry.is_optional else None)
+
+
+def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: bool = False) -> None:
+    """Report the bullets that are not tasks, with a warning if they may have been meant as tasks.
+
+    `has_notes` is True for formats that normally have sections of plain bullets.
+    """
+    top = [entry for entry in document.entries if entry.parent is None]
+    ignored = [entry for entry in top if entry not in chosen]
+    if ignored:
+        text = f"Only checkboxes are tasks in this file. Plain bullets ignored: {len(ignored)}."
+        document.remark(ignored[0].line, text, is_warning=not has_notes and len(ignored) > len(chosen))
+    mixed: dict[Entry, None] = {}
+    for above, below in pairwise(top):
+        box, plain = (above, below) if above in chosen else (below, above)
+        is_adjacent = above.section is below.section and document.lines[below.line - 1].strip()
+        if is_adjacent and box.mark is not None and plain not in chosen and above.label == below.label:
+            mixed[plain] = None
+    if mixed:
+        text = f"Bullets next to checkboxes are ignored ({len(mixed)}, from here). Add [ ] to run them."
+        document.remark(next(iter(mixed)).line, text, is_warning=True)
+    for table in document.tables:
+        if any("[ ]" in cell for _, cells in table.rows for cell in cells):
+            text = "Checkboxes in this table are ignored. Pass --format table to read it instead of the list."
+            document.remark(table.line, text, is_warning=True)

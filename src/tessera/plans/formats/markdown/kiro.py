@@ -1,0 +1,46 @@
+"""Kiro's `tasks.md`: checkboxes numbered `1.` and `1.1`, each of which builds on the one before."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tessera.plans.formats.markdown import items, marks, references
+from tessera.plans.formats.markdown.document import Document
+from tessera.plans.model import Item, Plan
+
+NAME: Final = "kiro"
+_NUMBER: Final = re.compile(r"\d+\.[\d.]* ")
+_REQUIREMENTS: Final = re.compile(r"[_*]Requirements?:")
+_UNFINISHED: Final = ("-", "~")  # in progress, and queued
+
+
+def matches(document: Document) -> bool:
+    """Return True for numbered checkboxes in a file with Kiro's title, path or links to requirements."""
+    numbered = sum(bool(_NUMBER.match(entry.text)) for entry in document.boxes)
+    return 2 * numbered > len(document.boxes) and (
+        ".kiro/" in document.file
+        or any(section.title.startswith("Implementation Plan") for section in document.sections[:2])
+        or any(_REQUIREMENTS.match(entry.text) for entry in document.entries)
+    )
+
+
+def read(document: Document) -> Plan:
+    """Return the tasks in order. A parent that has only a title is a group, and `[ ]*` is skipped."""
+    found = items.of_boxes(document, lambda mark: None if mark in _UNFINISHED else marks.of_box(mark))
+    items.report_ignored(document, found, has_notes=True)
+    numbered: dict[str, Item] = {}
+    for entry, item in found.items():
+        if number := references.key_of(item.title):
+            numbered[number] = item
+            item.parent = item.parent or numbered.get(number.rpartition(".")[0])  # parts may be unindented
+        if item.parent and not item.parent.body:
+            item.parent.is_group = True
+        if item.parent and item.parent.skipped == "optional":
+            item.skipped = item.skipped or item.parent.skipped
+        if entry.mark in _UNFINISHED and not item.skipped:
+            text = (
+                f"[{entry.mark}] means started or queued in Kiro, so this task will run. Tick it to skip it."
+            )
+            document.remark(entry.line, text, is_warning=entry.mark == "-")
+    return Plan(NAME, items.finish(document, found), is_sequential=True)

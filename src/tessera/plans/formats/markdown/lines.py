@@ -1,0 +1,79 @@
+"""Plain text with one task on each line."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tessera.plans.formats.markdown import items, marks
+from tessera.plans.formats.markdown.document import Document, Entry, Section
+from tessera.plans.model import Item, Plan
+
+NAME: Final = "lines"
+_WORD: Final = re.compile(r"[^\W_]")
+_COMMENT: Final = re.compile(r"#(?!\d)")  # "#12 Fix the build" is a task
+_PROSE: Final = re.compile(r"^(?:\*\*|[>!<|\[])|[a-z]{2}[.!?] [A-Z]|[:,]$")
+
+
+def matches(document: Document) -> bool:
+    """Return True if the file is mostly separate lines, and neither a list nor a document."""
+    texts = [document.lines[line].strip() for section in document.sections for line in section.prose]
+    has_headings = document.is_markdown and len(document.sections) > 1
+    if document.has_commented_list or (document.is_markdown and (document.code or document.tables)):
+        return False
+    if top := [entry for entry in document.entries if entry.parent is None]:
+        lazy = [document.lines[line] for entry in top for line in entry.lines if line not in document.code]
+        count = sum(not _PROSE.search(text) for text in texts + lazy if text[:1].strip())
+        is_first = any(section.prose and section.prose[0] < top[0].line for section in document.sections)
+        is_minor = count >= len(top) or all(entry.indent for entry in top)
+        return is_first and count > 1 and is_minor and not has_headings and not document.code
+    return not has_headings or 3 * sum(bool(_PROSE.search(text)) for text in texts) <= len(texts)
+
+
+def read(document: Document) -> Plan:
+    """Return an item for each line except headings and comments. Bullets are details of the line above."""
+    sections = {section.line: section for section in document.sections[1:]}
+    bullets = {entry.line for entry in document.entries}
+    section = document.sections[0]
+    found: dict[Entry, Item] = {}
+    details: dict[Item, list[int]] = {}
+    last: Item | None = None
+    for index in range(document.start, len(document.lines)):
+        text = document.lines[index].strip()
+        if index in sections and _is_heading(document, sections[index]):
+            section, last = sections[index], None
+        elif index in document.comments or not _WORD.search(text) or _COMMENT.match(text):
+            continue
+        elif last and index in bullets:
+            details.setdefault(last, []).append(index)
+        else:
+            if last and _is_wrapped(document.lines[index - 1], text):
+                warning = (
+                    "This line is a separate task, but looks like a continuation. If it is, join the lines."
+                )
+                document.remark(index, warning, is_warning=True)
+            last = Item(document.place(index), text, headings=section.path)
+            last.skipped = marks.of_text(text) or items.under_heading(last)
+            found[Entry(index, 0, "", text, section)] = last
+    for item, lines in details.items():
+        item.body = document.text(lines)
+        document.remark(lines[0], "Bullets are read as details of the line above them.")
+    if found and document.is_markdown and len(sections) > 1:
+        text = "This file has no list, so every line except headings is a task."
+        document.remark(next(iter(found)).line, text, is_warning=True)
+    return Plan(NAME, items.finish(document, found))
+
+
+def _is_heading(document: Document, section: Section) -> bool:
+    """Return False for a task above a short rule, which Markdown takes for an underline."""
+    if document.lines[section.line].lstrip(" >").startswith("#"):
+        return True
+    underline = document.lines[section.line + 1].strip()
+    is_heading = not underline.startswith("-") or abs(len(underline) - len(section.title)) <= 1
+    if is_heading:
+        document.remark(section.line, "This line is underlined, so it is read as a heading.")
+    return is_heading
+
+
+def _is_wrapped(above: str, text: str) -> bool:
+    return above[:1].isupper() and text[0].islower() and text.endswith((".", ","))

@@ -1,0 +1,81 @@
+"""Ids at the start of a title, and dependencies written in words, such as "depends on T002-T004"."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from tessera.plans.formats.markdown.document import Document
+from tessera.plans.model import Item
+
+_ID: Final = r"(?:[A-Z]{1,8}-?|#)?\d{1,9}(?:\.\d{1,9}){0,5}[a-z]?(?!\w|\.\d)"
+_KEY: Final = re.compile(
+    rf"[*_`~\[]{{0,4}}(?:Task )?(?!\d+[a-z]? )({_ID})[*_`\]]{{0,3}}[.:)]?[*_]{{0,2}}(?:\s|$)",
+)
+_RANGE: Final = re.compile(rf"({_ID})(?:`? ?(?:[-\u2013\u2014~]|\.\.\.?|through|to) ?`?({_ID}))?")
+_DEPENDS: Final = re.compile(
+    r"(?<!not )(?<!n't )(?:\b(?:depends? on|dependent on|blocked by|depende de)|"
+    r"\b(?:depends|deps|dependencies)(?=\**:)|"
+    r"(?<=[(\[])(?:after|requires|needs|depends))[*_: ]{1,6}",
+    re.I,
+)
+_SEPARATOR: Final = re.compile(r"(?: ?\([^()]{0,80}\))?(?:[ ,&+/`*]|\band\b|\b[Tt]asks?\b){0,12}")
+_RANGE_MAX: Final = 1000
+
+
+def key_of(title: str) -> str | None:
+    """Return the id that starts a title, such as "T012" or "1.2"."""
+    found = _KEY.match(title)
+    return found[1].removeprefix("#") if found else None
+
+
+class Index:
+    """Looks up items by id."""
+
+    def __init__(self, items: Sequence[Item]) -> None:
+        self._keyed = [item for item in items if item.key]
+        counts = Counter(item.key for item in self._keyed)
+        self._positions = {item.key: at for at, item in enumerate(self._keyed) if counts[item.key] == 1}
+
+    def listed(self, text: str, start: int = 0) -> Iterator[Item | str]:
+        """Yield the items in a list of ids and ranges at `start`, or the text of those that are not found."""
+        while (gap := _SEPARATOR.match(text, start)) and (found := _RANGE.match(text, gap.end())):
+            start = found.end()
+            first, last = found[1].removeprefix("#"), (found[2] or found[1]).removeprefix("#")
+            if last.isdigit() and first.startswith("T"):  # T002-004
+                last = first[: -len(last)] + last
+            low, high = self._positions.get(first), self._positions.get(last)
+            if low is None or high is None or not 0 <= high - low < _RANGE_MAX:
+                yield found[0]
+            elif first.startswith("T"):  # these ids are not always in order
+                yield from (item for item in self._keyed[low : high + 1] if _is_between(item, first, last))
+            else:
+                yield from self._keyed[low : high + 1]
+
+
+def _is_between(item: Item, first: str, last: str) -> bool:
+    key = item.key or ""
+    return len(first) != len(last) or first <= key <= last or key in (first, last)
+
+
+def link(document: Document, items: Sequence[Item]) -> None:
+    """Add the dependencies that items state in words, and warn of those that name no item."""
+    index = Index(items)
+    for item in items:
+        if item.skipped:
+            continue
+        text = f"{item.title}\n{item.body}"
+        for phrase in _DEPENDS.finditer(text):
+            named = list(index.listed(text, phrase.end()))
+            item.after += (other for other in named if isinstance(other, Item) and other is not item)
+            unknown = [other for other in named if isinstance(other, str)]
+            if not named and phrase.start() < len(item.title):
+                unknown = [item.title[phrase.end() : phrase.end() + 40].partition(")")[0]]
+            if unknown and not unknown[0].lower().startswith(("none", "nothing")):
+                warning = (
+                    f"The dependency on '{', '.join(unknown)}' is ignored: no single item has this id. "
+                    "To wait for an item, give it id=NAME and add after=NAME here."
+                )
+                document.remark(item.place.line - 1, warning, is_warning=True)

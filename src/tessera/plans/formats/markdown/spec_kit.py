@@ -1,0 +1,190 @@
+"""spec-kit's `tasks.md`: `- [ ] T012 [P] [US1] text` below `## Phase` headings.
+
+Phases run in order, except that consecutive user stories run concurrently. Within a phase, a task waits for
+those above it, except that consecutive `[P]` tasks run concurrently.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from itertools import pairwise
+from typing import Final
+
+from tessera.plans.formats.markdown import items, prose, references
+from tessera.plans.formats.markdown.document import Document, Entry, Section
+from tessera.plans.model import Item, Plan
+
+NAME: Final = "spec-kit"
+_TASK: Final = re.compile(r"[*`~\[]{0,4}T\d{3}")
+_PHASE: Final = re.compile(r"\W*+(?:phase|fase)\b", re.I)
+_STORY: Final = re.compile(r"\b(?:User Story |US-?|Story )(\d{1,3})\b")
+_STORY_TAG: Final = re.compile(r"\[US(\d{1,3})\]")
+_TESTS: Final = re.compile(r"\W*+Tests?\b")
+_WAITS: Final = re.compile(
+    r"\b(?:depends? on|after|requires|blocked by|builds on|extends)\b([^.;]{0,200})", re.I
+)
+_HEDGE: Final = re.compile(r"\b(?:no|not|may|independent\w*|parallel|but|or)\b| [-\u2013\u2014] ", re.I)
+_RELATION: Final = re.compile(r"\b(?:(depends? on|requires?|after)|blocks?|before)\b|→", re.I)
+
+
+def matches(document: Document) -> bool:
+    """Return True if most top-level checkboxes have an id such as T001, in a file with phases or `[P]`."""
+    top = [entry for entry in document.boxes if entry.parent is None or entry.parent.mark is None]
+    tasks = [entry for entry in top if _TASK.match(entry.text)]
+    has_order = any("[P]" in entry.text or "[US" in entry.text for entry in tasks) or any(
+        _PHASE.match(section.title) for section in document.sections
+    )
+    return has_order and 3 * len(tasks) > len(top)
+
+
+def read(document: Document) -> Plan:
+    """Return the phases as groups, and their tasks with the dependencies that the file states or implies."""
+    found = items.of_boxes(document)
+    items.report_ignored(document, found, has_notes=True)
+    has_tasks = {entry.section for entry in found if _TASK.match(entry.text)}
+    for entry, item in found.items():
+        if has_tasks and entry.section not in has_tasks and not item.skipped and not item.is_group:
+            item.skipped = "not a numbered task"
+            if item.parent is None:
+                text = "Skipped because its section has no task ids. Give it an id such as T099 to run it."
+                document.remark(entry.line, text, is_warning=True)
+    tasks = items.finish(document, found)
+    phases = _phases(document, found)
+    stories = _order_phases(phases)
+    _read_dependency_notes(document, found, stories)
+    for members in phases.values():
+        _order_tasks(document, members)
+    return Plan(NAME, sorted([*phases, *tasks], key=lambda item: item.place.line))
+
+
+def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Item]]:
+    """Put the top-level tasks into a group for each phase, and return the unfinished tasks of each."""
+    below = prose.following(document, found)
+    sections: dict[Section, list[Item]] = defaultdict(list)
+    for entry, item in found.items():
+        section = entry.section
+        while (
+            section.parent
+            and section.level > 2
+            and section.parent.level > 1
+            and not _PHASE.match(section.title)
+        ):
+            section = section.parent
+        if item.parent is None:
+            sections[section].append(item)
+    phases: dict[Item, list[Item]] = {}
+    has_open_parts = {item.parent for item in found.values() if not item.skipped}
+    for section, members in sections.items():
+        text = document.text(below.get(section, []))
+        phase = Item(document.place(section.line), section.title or "Tasks", body=text, is_group=True)
+        phase.headings = section.path[:-1]
+        phases[phase] = [item for item in members if not item.skipped or item in has_open_parts]
+        for item in members:
+            item.parent = phase
+    return phases
+
+
+def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
+    """Make each phase wait for those before it, and return the phases that are user stories, by number."""
+    stories: dict[str, Item] = {}
+    shared: list[Item] = []  # the latest phase that is not a story
+    since: list[Item] = []
+    for phase, members in phases.items():
+        tags = {tag[1] if (tag := _STORY_TAG.search(item.title)) else None for item in members}
+        named = _STORY.search(phase.title)
+        is_tagged = len(tags) == 1 and not re.search(r"setup|foundation|polish", phase.title, re.I)
+        story = named[1] if named else tags.pop() if is_tagged else None
+        if not members:
+            continue
+        if story is None:
+            phase.after += since or shared
+            shared, since = [phase], []
+        else:
+            phase.after += [*shared, *([stories[story]] if story in stories else [])]
+            since.append(phase)
+            stories[story] = phase
+    return stories
+
+
+def _read_dependency_notes(document: Document, found: dict[Entry, Item], stories: dict[str, Item]) -> None:
+    """Apply notes such as "US2 depends on US1" and "T004 blocks T005" from sections about dependencies."""
+    index = references.Index(list(found.values()))
+    notes = [(entry.section, entry.line, entry.text) for entry in document.entries if entry not in found]
+    notes += [
+        (section, line, document.lines[line]) for section in document.sections for line in section.prose
+    ]
+    for section, line, text in notes:
+        if not any("depend" in title.lower() for title in section.path[-2:]):
+            continue
+        for later, earlier in _story_order(text[:500], stories) + _task_order(text[:500], index):
+            if earlier.place.line < later.place.line:
+                later.after += [] if later.skipped or earlier in later.after else [earlier]
+            elif earlier is not later and not earlier.skipped and not later.skipped:
+                warning = (
+                    "This note contradicts the order of the tasks, and is ignored. Reorder them to apply it."
+                )
+                document.remark(line, warning, is_warning=True)
+
+
+def _story_order(text: str, stories: dict[str, Item]) -> list[tuple[Item, Item]]:
+    """Return the (later, earlier) pairs of stories in a note."""
+    pairs: list[tuple[str, str]] = []
+    if (subject := _STORY.search(text)) and "→" not in text[: subject.start()]:
+        for clause in _WAITS.finditer(text, subject.end()):
+            if not re.search(r"\b(?:no|not|may|n't)\b[^.;]{0,12}$", text[: clause.start()], re.I):
+                pairs += ((subject[1], other) for other in _STORY.findall(_HEDGE.split(clause[1])[0]))
+    steps = [_STORY.findall(step) for step in text.split("→")]
+    for before, after in pairwise(steps):
+        pairs += [(after[0], before[-1])] if before and after else []
+    return [
+        (stories[later], stories[earlier])
+        for later, earlier in pairs
+        if later in stories and earlier in stories
+    ]
+
+
+def _task_order(text: str, index: references.Index) -> list[tuple[Item, Item]]:
+    """Return the (later, earlier) pairs of tasks in a note that starts with task ids."""
+    relation = _RELATION.search(text)
+    if relation is None or _HEDGE.search(text[: relation.start()]):
+        return []
+    left = [item for item in index.listed(text) if isinstance(item, Item)]
+    right = [item for item in index.listed(text, relation.end()) if isinstance(item, Item)]
+    later, earlier = (left, right) if relation[1] else (right, left)
+    # Tasks without [P] already wait for everything above them.
+    return [(one, other) for one in later[:50] if "[P]" in one.title for other in earlier[:50]]
+
+
+def _order_tasks(document: Document, members: list[Item]) -> None:
+    """Make each task of a phase wait for the previous task, or for the previous run of `[P]` tasks."""
+    before: list[Item] = []
+    run: list[Item] = []
+    postponed: set[Item] = set()  # these wait for a later task, which must not wait for them in turn
+    for item in members:
+        for other in [other for other in item.after if isinstance(other, Item) and not other.skipped]:
+            if other.place.line > item.place.line and _phase_of(other) is not item.parent:
+                item.after.remove(other)
+                text = f"The dependency on {other.key} is ignored: it is in a later phase. Move this task."
+                document.remark(item.place.line - 1, text, is_warning=True)
+            elif other.place.line > item.place.line or other in postponed:
+                postponed.add(item)
+        is_parallel = "[P]" in item.title
+        follows_tests = (
+            run and run[-1].headings != item.headings and _TESTS.match("".join(run[-1].headings[-1:]))
+        )
+        if run and (not is_parallel or follows_tests):
+            before, run = run, []
+        stated = set(item.after)
+        item.after += (other for other in before if other not in stated)
+        if item not in postponed:
+            if is_parallel:
+                run.append(item)
+            else:
+                before = [item]
+
+
+def _phase_of(item: Item) -> Item:
+    while item.parent:
+        item = item.parent
+    return item

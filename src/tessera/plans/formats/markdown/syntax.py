@@ -1,0 +1,78 @@
+"""The markdown-it parser, configured for block structure only, in linear time."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from typing import Final
+
+from markdown_it import MarkdownIt, rules_block
+from markdown_it.rules_block import StateBlock
+from markdown_it.token import Token
+
+from tessera.core.errors import InvalidRequest
+
+_DEPTH_MAX: Final = 30  # of lists, each of which takes two of the parser's levels
+_LAZY_LINES_MAX: Final = 8
+_ITEM: Final = re.compile(r"\s*(?:[-*+]|\d+[.)])\s")
+
+
+def tokens(lines: list[str], file: str) -> list[Token]:
+    """Return the block tokens of a file. Raise `InvalidRequest` if it is nested too deeply."""
+    found = _parser().parse("\n".join(_without_tilde_underlines(lines)) + "\n")
+    for token in found:
+        # Past its limit, the parser silently discards the rest of the file.
+        if token.level > 2 * _DEPTH_MAX + 1 and token.map:
+            raise InvalidRequest(
+                f"{file}:{token.map[0] + 1}: lists or quotes are nested more than {_DEPTH_MAX} levels deep. "
+                "Reduce the nesting."
+            )
+    return found
+
+
+@cache
+def _parser() -> MarkdownIt:
+    parser = MarkdownIt("commonmark", {"maxNesting": 2 * _DEPTH_MAX + 4})
+    parser.enable("table").disable(["inline", "text_join", "reference"])
+    interrupts = ["paragraph", "blockquote"]
+    parser.block.ruler.at("html_block", _comment, {"alt": interrupts})
+    parser.block.ruler.at("blockquote", _quote, {"alt": [*interrupts, "list"]})
+    return parser
+
+
+def _starts_with(state: StateBlock, line: int, prefix: str) -> bool:
+    return state.src.startswith(prefix, state.bMarks[line] + state.tShift[line])
+
+
+def _comment(state: StateBlock, start: int, end: int, silent: bool) -> bool:
+    """Parse comments but no other HTML, so that a list directly below `<summary>` is found."""
+    return _starts_with(state, start, "<!--") and rules_block.html_block(state, start, end, silent)
+
+
+def _quote(state: StateBlock, start: int, end: int, silent: bool) -> bool:
+    """Parse a quote with a bounded lookahead. The standard rule may scan the whole file for each quote."""
+    if not _starts_with(state, start, ">"):
+        return False
+    stop, lazy = start + 1, 0
+    while not silent and stop < end and lazy < _LAZY_LINES_MAX and not state.isEmpty(stop):
+        lazy += not _starts_with(state, stop, ">") or state.sCount[stop] < state.blkIndent
+        stop += 1
+    return rules_block.blockquote(state, start, stop, silent)
+
+
+def _without_tilde_underlines(lines: list[str]) -> list[str]:
+    """Turn `~~~~` below a title into a heading's underline. Markdown would start a code block there."""
+    result, is_in_code = list(lines), False
+    for index, line in enumerate(lines):
+        if not line.startswith("~~~"):
+            continue
+        title = lines[index - 1].rstrip() if index else ""
+        following = lines[index + 1] if index + 1 < len(lines) else ""
+        is_below_title = title[:1].isalnum() and title[-1] not in ".:" and not _ITEM.match(title)
+        is_underline = line.startswith("~~~~") and not line.rstrip().strip("~")
+        fits = len(line) >= len(title) or not following.strip() or _ITEM.match(following)
+        if not is_in_code and is_below_title and is_underline and fits:
+            result[index] = "----"
+        else:
+            is_in_code = not is_in_code
+    return result

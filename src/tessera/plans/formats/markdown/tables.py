@@ -1,0 +1,120 @@
+"""Markdown tables with a task in each row."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tessera.plans import settings
+from tessera.plans.formats.markdown import items, marks, references
+from tessera.plans.formats.markdown.document import Document, Table
+from tessera.plans.model import DONE, Item, Plan
+
+NAME: Final = "table"
+_TASKS: Final = ("task", "tasks", "todo", "to do", "task name", "work item", "action", "action item")
+# The names of the columns for each role, best first.
+_COLUMNS: Final = {
+    "title": (
+        *("title", *_TASKS, "feature", "item", "story", "summary", "name", "deliverable", "work", "what"),
+        *("description", "milestone", "goal", "step", "issue", "scope", "phase"),
+    ),
+    "status": ("status", "state", "done", "completed", "progress"),
+    "key": ("id", "#", "no", "key", "task id"),
+    "after": ("depends on", "depends", "dependencies", "deps", "after", "blocked by"),
+    "priority": ("priority", "prio"),
+}
+_NOTHING: Final = ("", "none", "n a", "no")
+_BOX: Final = re.compile(r"(?:- )?\[([ xX])\](?!\() *")
+_ID: Final = re.compile(r"[*`]*+[A-Za-z#-]{0,8}\d[\w.-]{0,12}[*`]*+")
+
+
+def matches(document: Document) -> bool:
+    """Return True if a table has tasks with a status, or has tasks and the file has no list."""
+    return any("status" in roles or not document.entries for roles in map(_roles, document.tables) if roles)
+
+
+def read(document: Document) -> Plan:
+    """Return an item for each row. The other cells of the row are its text."""
+    tables = [(table, _roles(table)) for table in document.tables]
+    has_status = any("status" in roles for _, roles in tables)
+    found: dict[Item, str] = {}
+    for table, roles in tables:
+        if not roles or (has_status and "status" not in roles and not _names_tasks(table, roles)):
+            text = "This table is ignored. To read it, give it the columns Task and Status."
+            document.remark(table.line, text, is_warning=True)
+            continue
+        unknown: dict[str, None] = {}
+        for line, cells in table.rows:
+            values = {role: cells[column] for role, column in roles.items()}
+            item = _item(document, table, line, values)
+            others = (at for at in range(len(cells)) if at not in (roles["title"], roles.get("status")))
+            item.body = "\n".join(
+                f"{table.columns[at]}: {cells[at]}" for at in others if marks.words(cells[at])
+            )
+            document.remarks += settings.take(item)
+            found[item] = values.get("after", "")
+            if not item.skipped and not marks.is_open(values.get("status", "")):
+                unknown[values["status"][:40]] = None
+        if unknown:
+            text = f"Rows with an unknown status will run: {', '.join(list(unknown)[:5])}."
+            document.remark(table.line, text, is_warning=True)
+    if document.entries:
+        text = f"Only table rows are tasks in this file. List items ignored: {len(document.entries)}."
+        document.remark(document.entries[0].line, text, is_warning=True)
+    _link(document, found)
+    return Plan(NAME, list(found))
+
+
+def _roles(table: Table) -> dict[str, int]:
+    """Return the column for each role, or nothing if this is not a table of tasks."""
+    names = [marks.words(name) or name for name in table.columns]
+    roles: dict[str, int] = {}
+    for role, choices in _COLUMNS.items():
+        for column in (names.index(choice) for choice in choices if choice in names):
+            is_id = role == "title" and all(_ID.fullmatch(cells[column]) for _, cells in table.rows)
+            roles.setdefault("key" if is_id else role, column)
+    for column in range(len(names)):
+        if table.rows and all(_BOX.fullmatch(cells[column]) for _, cells in table.rows):
+            roles.setdefault("status", column)
+    is_plan = "title" in roles and ("status" in roles or "after" in roles or _names_tasks(table, roles))
+    return roles if is_plan else {}
+
+
+def _names_tasks(table: Table, roles: dict[str, int]) -> bool:
+    return marks.words(table.columns[roles["title"]]) in _TASKS
+
+
+def _item(document: Document, table: Table, line: int, values: dict[str, str]) -> Item:
+    title, status = values["title"], values.get("status", "")
+    box = _BOX.match(title) or _BOX.match(status)
+    item = Item(document.place(line), title[box.end() :] if box and box.string is title else title)
+    item.headings = table.section.path
+    item.key = values.get("key", "").strip("*`#. ") or references.key_of(item.title)
+    item.priority = marks.priority(values.get("priority", ""))
+    if box:
+        item.box = document.lines[line].index(f"[{box[1]}]") + 1
+    if (box and box[1] != " ") or marks.words(status) in ("yes", "y", "true", "100"):
+        item.skipped = DONE
+    item.skipped = (
+        item.skipped or marks.of_status(status) or marks.of_text(title) or items.under_heading(item)
+    )
+    if not marks.words(item.title):
+        item.skipped = "empty"
+    return item
+
+
+def _link(document: Document, found: dict[Item, str]) -> None:
+    """Resolve the dependency column, whose values are ids, ranges or titles."""
+    index = references.Index(list(found))
+    named = {marks.words(name): item for item in found for name in (item.title, item.key) if name}
+    for item, cell in found.items():
+        for name in [cell] if marks.words(cell) in named else re.split(r"[,;]", cell):
+            if item.skipped or marks.words(name) in _NOTHING:
+                continue
+            listed = list(index.listed(name)) or [named.get(marks.words(name), name)]
+            for other in listed:
+                if isinstance(other, Item):
+                    item.after.append(other)
+                else:
+                    text = f"The dependency on '{other.strip()}' is ignored: no row has this id or title."
+                    document.remark(item.place.line - 1, text, is_warning=True)
