@@ -22,7 +22,6 @@ from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.supervisor import leftovers, other_clones, parts, web_ui_key
 from tessera.swarm.supervisor.processes import Part
-from tessera.swarm.task_lists import tasks_in
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.testing import World
 from tests.support.waiting import until
@@ -363,7 +362,7 @@ def test_tasks_start_in_list_order(project: Project, cli: InProcess, tmp_path: P
     steps = [f"Step {number}" for number in range(1, 5)]
     project.commit("swarm.toml", f"[[agents]]\ncommand = 'grep -m 1 -o \"Step .\" >> {tmp_path}/order'")
     project.store.define_queue("tasks")
-    earlier = project.store.enqueue(tasks_in("Step 0", "tasks")[0])
+    earlier = project.store.enqueue(queue="tasks", kind="task", brief={"do": "Step 0"}, task_id="do-" + "0" * 12)
     (tmp_path / "tasks.txt").write_text("\n".join(steps))
 
     output = cli.run("up", str(tmp_path / "tasks.txt"), "--drain")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,21 +16,25 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.argument("tasks", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("tasks", required=False, type=click.Path(exists=True, path_type=Path))
+@click.option("--dry-run", is_flag=True, help="Print the tasks and what is skipped, and exit.")
+@click.option("--sequential", is_flag=True, help="Make each task wait for the one before it.")
+@click.option("--format", metavar="NAME", help="The format of TASKS. Default: detected.")
+@click.option("--encoding", metavar="NAME", help="The encoding of TASKS, if it is not Unicode.")
 @click.option("--drain", is_flag=True, help="Exit when no task is left to run or land.")
 @click.option("--unit", is_flag=True, help="Print a systemd unit that runs this command, and exit.")
 @click.option("--launchd", is_flag=True, help="Print a launchd job for ~/Library/LaunchAgents, and exit.")
 @options.key_file
 @options.takes_url
-def up(url: str, key_file: str | None, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> None:
+def up(url: str, key_file: str | None, tasks: Path | None, dry_run: bool, sequential: bool, format: str | None, encoding: str | None, drain: bool, unit: bool, launchd: bool) -> None:
     """Start the agents in `swarm.toml` and keep them running.
 
     They run until Ctrl-C or `tessera down`. First the remote is fetched, and the setup command and the check
     run once on the target branch.
 
-    TASKS is a task list: one task per line, or Markdown list items with their indented lines. Tasks start in
-    that order, and the same text never runs twice. A line may end with resources to lock and an effect
-    class: alone=path:src effect=write-repo. Add more tasks with `tessera enqueue`.
+    TASKS is a plan: a Markdown checklist or table, one task per line, a planning tool's file or directory, or
+    an issue tracker's export. Tasks start in the plan's order, and a finished one never runs again. A line
+    may end with settings: after=ID alone=path:src effect=write-repo. Add more tasks with `tessera enqueue`.
 
     The store, the queues and the target branch are created if they are missing. A process that exits is
     restarted with backoff. When the agents stop, their tasks are released, and their conversations resume
@@ -40,23 +45,37 @@ def up(url: str, key_file: str | None, tasks: Path | None, drain: bool, unit: bo
 
     \b
     Example:
+      tessera up TASKS.txt --dry-run
       tessera up TASKS.txt --drain
       tessera up
     """
+    from tessera.cli.workers import plan_files
     from tessera.core.runtime import real_runtime
-    from tessera.swarm import config, task_lists
+    from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.repository import Repository
     from tessera.swarm.sandbox.sandbox import Sandbox
     from tessera.swarm.supervisor import default_store, processes, units, validation
-    from tessera.swarm.supervisor.advice import LINES_MAX, Advice
+    from tessera.swarm.supervisor.advice import Advice
     from tessera.swarm.supervisor.progress import say
     from tessera.swarm.supervisor.up import RunningSwarm
     from tessera.worker.command_handler import store_environment
 
+    if tasks is None and (dry_run or sequential or format or encoding):
+        raise click.UsageError("--dry-run, --sequential, --format and --encoding need a plan: add TASKS")
+    advice = Advice(_store_flags(url, key_file))
+    read_plan = partial(plan_files.PlanFile, format=format, encoding=encoding, sequential=sequential)
+    if tasks is not None and dry_run:
+        settings, url = plan_files.surroundings(url)
+        previewed = read_plan(tasks, settings.queues[0] if settings else config.DEFAULT_QUEUE)
+        if settings is not None:
+            validation.require_agents_for(previewed.tasks, settings)
+        previewed.preview(url, _service_key(url, key_file), advice)
+        return
     checkout = Checkout(Path.cwd())
     swarm = config.read(checkout.root / config.FILE)
-    listed = [] if tasks is None else task_lists.read(tasks, swarm.queues[0])
+    plan = None if tasks is None else read_plan(tasks, swarm.queues[0])
+    listed = plan.tasks if plan else []
     validation.require_agents_for(listed, swarm)
     env = {**os.environ, **store_environment(url, key_file)}
     if unit or launchd:
@@ -64,29 +83,21 @@ def up(url: str, key_file: str | None, tasks: Path | None, drain: bool, unit: bo
             env["TESSERA_STORE"] = public
             say("the database password is left out: put it in ~/.pgpass, or in the unit's EnvironmentFile")
         programs = [block.runs.split()[0] for block in swarm.agents for _ in range(block.count)]
-        text = units.systemd(checkout.root, programs, env) if unit else units.launchd(checkout.root, env)
+        root, args = checkout.root, plan.arguments() if plan else []
+        text = units.systemd(root, programs, env, args) if unit else units.launchd(root, env, args)
         click.echo(text, nl=False)
         return
     Sandbox.open(swarm.sandbox, say)  # fails before anything is installed or created
     validation.require_programs(swarm, say)
-    advice = Advice(_store_flags(url, key_file))
     with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):
         checkout.ignore_store(env["TESSERA_STORE"])
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
         repository = Repository(checkout.root, swarm.landing, say)
         with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
             running = RunningSwarm(swarm, repository, store, env, advice, say, real_runtime())
-            if tasks is not None:
-                for task in listed:  # the tasks of a batch would be equally old, and start in any order
-                    store.enqueue(task)
-                say(f"tasks from {tasks}: {len(listed)}, on the queue {swarm.queues[0]}")
-                unlisted = task_lists.not_listed(store, swarm.queues[0], listed)
-                for other in unlisted[:LINES_MAX]:
-                    cancel = advice.command("cancel", other.task_id, "Not needed")
-                    say(f"still to do, but not in this list: {other.title}. To cancel it: {cancel}")
-                if len(unlisted) > LINES_MAX:
-                    say(f"and {len(unlisted) - LINES_MAX:,} more from earlier lists")
-            succeeded = running.run(signals, {task["task_id"] for task in listed}, drain=drain)
+            if plan is not None:
+                plan.store(store, advice, say)
+            succeeded = running.run(signals, {task.task_id for task in listed}, drain=drain)
     if drain and not succeeded:
         raise click.exceptions.Exit(1)
 

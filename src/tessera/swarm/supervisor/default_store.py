@@ -18,6 +18,13 @@ from tessera.swarm.git.checkout import Checkout
 NAME: Final = "tessera.db"
 
 
+def find(checkout: Checkout, location: str) -> str:
+    """Return the location of the store that `link_if_default` would use, without creating the link."""
+    link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
+    is_link = "://" not in location and Path(location).parent.resolve() / Path(location).name == link
+    return str(file) if is_link and not os.path.lexists(link) and file.exists() else location
+
+
 def link_if_default(checkout: Checkout, location: str, say: Callable[[str], object]) -> str:
     """Create or restore the link if `location` is the checkout's default store.
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import plistlib
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from tessera.core.safe_text import visible
 from tessera.swarm.runners.programs import TESSERA
 
 STOP_SECONDS: Final = 60  # for agents to release their tasks
@@ -26,7 +28,7 @@ _INHERITED: Final = (
 )
 _UNIT: Final = """\
 # {count} agents: {programs}
-# mkdir -p ~/.config/systemd/user && tessera up --unit > ~/.config/systemd/user/{name}.service
+# mkdir -p ~/.config/systemd/user && tessera up {args}--unit > ~/.config/systemd/user/{name}.service
 # systemctl --user enable --now {name}      (and `loginctl enable-linger`, to run without a login)
 [Unit]
 Description=Agents on {root}
@@ -48,27 +50,28 @@ WantedBy=default.target
 """
 
 
-def systemd(root: Path, programs: Sequence[str], env: Mapping[str, str]) -> str:
+def systemd(root: Path, programs: Sequence[str], env: Mapping[str, str], args: Sequence[str] = ()) -> str:
     """Return a systemd user unit. Its agents find the same programs and store as a process with `env`."""
     return _UNIT.format(
         count=len(programs),
         programs=", ".join(dict.fromkeys(programs)),
         name=_name(root),
+        args="".join(f"{visible(shlex.quote(arg))} " for arg in args).replace("\n", " "),
         root=str(root).replace("%", "%%"),
         environment="\n".join(
             f"Environment={_quoted(f'{name}={value}')}" for name, value in _environment(env).items()
         ),
-        command=" ".join(_quoted(arg).replace("$", "$$") for arg in (*TESSERA, "up")),
+        command=" ".join(_quoted(arg).replace("$", "$$") for arg in (*TESSERA, "up", *args)),
         stop_seconds=STOP_SECONDS,
     )
 
 
-def launchd(root: Path, env: Mapping[str, str]) -> str:
+def launchd(root: Path, env: Mapping[str, str], args: Sequence[str] = ()) -> str:
     """Return a launchd property list for `~/Library/LaunchAgents`."""
     log = str(Path.home() / "Library" / "Logs" / f"{_name(root)}.log")
     job = {
         "Label": f"dev.tessera.{_name(root)}",
-        "ProgramArguments": [*TESSERA, "up"],
+        "ProgramArguments": [*TESSERA, "up", *args],
         "WorkingDirectory": str(root),
         "EnvironmentVariables": _environment(env),
         "RunAtLoad": True,
@@ -90,5 +93,5 @@ def _environment(env: Mapping[str, str]) -> dict[str, str]:
 
 def _quoted(text: str) -> str:
     """Quote a value for a systemd unit, in which % would otherwise start a specifier."""
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("\n", "\\n")
     return f'"{escaped}"'

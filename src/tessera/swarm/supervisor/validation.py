@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import re
 import subprocess
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EFFECT_CLASSES
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.runners.programs import program
+
+if TYPE_CHECKING:
+    from tessera.plans.tasks import PlannedTask
 
 _PLAIN_NAME: Final = re.compile(r"\w[\w.-]*")  # not a path, an assignment or other shell syntax
 
@@ -30,15 +33,16 @@ def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
             raise InvalidRequest(f"{FILE}: command: {name} is not installed, or not in the PATH")
 
 
-def require_agents_for(tasks: Sequence[Mapping[str, Any]], swarm: Swarm) -> None:
+def require_agents_for(tasks: Sequence[PlannedTask], swarm: Swarm) -> None:
     """Raise `InvalidRequest` if no agent on a task's queue accepts the task's effect class."""
     for task in tasks:
-        blocks = [block for block in swarm.agents if task["queue"] in block.all_queues]
-        effect = task.get("effect_class", "read")
+        blocks = [block for block in swarm.agents if task.request["queue"] in block.all_queues]
+        effect = task.request.get("effect_class", "read")
         if not any(effect in (block.effect_classes or EFFECT_CLASSES) for block in blocks):
             raise InvalidRequest(
-                f"no agent in {FILE} takes tasks of the effect class {effect!r}: {task['brief']['do']!r}."
-                " End the line with another class, such as effect=write-repo, or change effect_classes"
+                f"{task.item.place}: no agent in {FILE} takes tasks of the effect class {effect!r}:"
+                f" {task.item.label}. End the line with another class, such as effect=write-repo, or change"
+                " effect_classes"
             )
 
 
