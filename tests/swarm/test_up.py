@@ -289,6 +289,10 @@ def test_units(project: Project, cli: InProcess, tmp_path: Path) -> None:
         == text
     )
     assert (job["ProgramArguments"], job["WorkingDirectory"]) == (argv, str(project.path))
+    project.write("my tasks.md", "- [ ] Fix it")
+    with_plan = cli.run("up", "my tasks.md", "--sequential", "--unit")
+    assert f'"up" "{project.path}/my tasks.md" "--sequential"\n' in with_plan
+    assert f"<string>{project.path}/my tasks.md</string>" in cli.run("up", "my tasks.md", "--launchd")
     assert env["TESSERA_STORE"] == "postgresql://ann@127.0.0.1/tessera"
     assert env["XDG_STATE_HOME"] == project.env["XDG_STATE_HOME"]
     assert Path(env["TESSERA_KEY_FILE"]).read_text() == "the-key"
@@ -368,6 +372,7 @@ def test_tasks_start_in_list_order(project: Project, cli: InProcess, tmp_path: P
     output = cli.run("up", str(tmp_path / "tasks.txt"), "--drain")
 
     assert (tmp_path / "order").read_text().splitlines() == ["Step 0", *steps]
+    assert "4 new, 0 already done, 0 skipped" in output
     assert output.count("not in this list") == 1
     assert f"Step 0. To cancel it: tessera cancel {earlier} 'Not needed'" in output
     assert "finished without changes: Step 4 (" in output

@@ -78,8 +78,11 @@ def _bytes_of(path: Path, bytes_max: int) -> bytes:
 def decode(data: bytes, file: str, encoding: str | None = None) -> str:
     """Decode a plan, and convert its line ends to line feeds."""
     try:
+        b"\0\0\0\0".decode(encoding or "utf-8", errors="ignore")  # rejects codecs such as hex
         text = "".join(iter(TextReader(io.BytesIO(data), encoding).read, ""))
-    except (ValueError, LookupError) as error:
+    except LookupError:
+        raise InvalidRequest(f"--encoding: {encoding!r} is not a text encoding, such as cp1252") from None
+    except ValueError as error:
         raise InvalidRequest(f"{file}: {error}") from None
     if "\0" in text:
         raise InvalidRequest(f"{file}: this is not text, because it contains null bytes. Save it as UTF-8")

@@ -26,7 +26,18 @@ if TYPE_CHECKING:
 @click.option("--launchd", is_flag=True, help="Print a launchd job for ~/Library/LaunchAgents, and exit.")
 @options.key_file
 @options.takes_url
-def up(url: str, key_file: str | None, tasks: Path | None, dry_run: bool, sequential: bool, format: str | None, encoding: str | None, drain: bool, unit: bool, launchd: bool) -> None:
+def up(
+    url: str,
+    key_file: str | None,
+    tasks: Path | None,
+    dry_run: bool,
+    sequential: bool,
+    format: str | None,
+    encoding: str | None,
+    drain: bool,
+    unit: bool,
+    launchd: bool,
+) -> None:
     """Start the agents in `swarm.toml` and keep them running.
 
     They run until Ctrl-C or `tessera down`. First the remote is fetched, and the setup command and the check

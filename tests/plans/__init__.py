@@ -1,0 +1,1 @@
+"""Tests of reading plans and storing their tasks."""

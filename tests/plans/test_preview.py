@@ -1,0 +1,67 @@
+"""`tessera up --dry-run`, and the files that it accepts."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+import tessera
+from tessera.cli.main import main
+from tessera.core.errors import InvalidRequest
+from tessera.plans import reading, storing, tasks
+
+PLAN = "# Café\n\n- [x] Open\n- [ ] Menu\n  - [ ] Soup alone=path:soup\n- [ ] Sign\n"
+
+
+def test_dry_run_needs_nothing_but_uses_a_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("TESSERA_STORE", raising=False)
+    Path("plan.md").write_text(PLAN)
+    assert CliRunner().invoke(main, ["up", "plan.md", "--dry-run", "--sequential"]).output.splitlines() == [
+        "Café",
+        "  - Open  (line 3; skipped: done)",
+        "  #2 Menu  (line 4; after #1)",
+        "    #1 Soup  (line 5; alone=path:soup)",
+        "  #3 Sign  (line 6; after #2)",
+        "tasks from plan.md (checklist): 3 new, 0 already done, 1 skipped",
+    ]
+    assert os.listdir() == ["plan.md"]
+
+    with tessera.open("tessera.db") as store:
+        store.define_queue("tasks")
+        planned = tasks.of(reading.read(Path("plan.md")), "tasks")
+        storing.store(store, planned[:1])
+        lease = store.claim("tasks", worker="w")
+        assert lease
+        assert "Plan: " in lease.brief["do"]
+        store.submit(lease.task_id, lease.fencing_token, ok=True)
+        output = CliRunner().invoke(main, ["up", "plan.md", "--dry-run"]).output
+        assert "Soup  (line 5; already done;" in output
+        assert "2 new, 1 already done, 1 skipped" in output
+        assert len(store.tasks("tasks").tasks) == 1
+
+    Path("plan.md").write_text("- [x] Open\n")
+    assert "No item is open: 1 done" in CliRunner().invoke(main, ["up", "plan.md", "--dry-run"]).output
+
+
+@pytest.mark.parametrize(("encoding", "end"), [("utf-8-sig", "\r\n"), ("utf-16", "\r"), ("cp1252", "\n")])
+def test_encodings_and_line_ends(tmp_path: Path, encoding: str, end: str) -> None:
+    (path := tmp_path / "plan.md").write_bytes(PLAN.replace("\n", end).encode(encoding))
+    assert reading.read(path, encoding=None if encoding.startswith("utf") else encoding).text == PLAN
+
+
+def test_unreadable_plans_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(InvalidRequest, match="has no Markdown files"):
+        reading.read(tmp_path)
+    with pytest.raises(InvalidRequest, match="larger than 16 MiB"):
+        reading.read(Path("/dev/zero"))  # like a pipe, it has no size and does not end
+    (path := tmp_path / "plan.md").write_bytes(PLAN.encode("cp1252"))
+    with pytest.raises(InvalidRequest, match="not UTF-8 in line 1"):
+        reading.read(path)
+    with pytest.raises(InvalidRequest, match=r"not a known format\. Use one of: "):
+        reading.read(path, "novel")
+    with pytest.raises(InvalidRequest, match="is not a text encoding"):
+        reading.read(path, encoding="hex")

@@ -1,0 +1,147 @@
+"""Storing a plan again, after it has been edited, interrupted, or run by an earlier release."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tessera import Tessera
+from tessera.core.errors import Unavailable
+from tessera.plans import preview, reading, storing, tasks
+from tessera.testing import World
+from tests.plans.test_graph import phases
+
+
+class Lists:
+    """Stores lists in a queue, and works on their tasks."""
+
+    def __init__(self, store: Tessera, directory: Path) -> None:
+        self.store = store
+        self.directory = directory
+        self.warnings: list[str] = []
+        store.define_queue("q", max_attempts=1)
+
+    def up(self, text: str, name: str = "plan.md") -> dict[str, int]:
+        (self.directory / name).write_text(text)
+        plan = reading.read(self.directory / name)
+        counts = storing.store(self.store, tasks.of(plan, "q"))
+        self.warnings = preview.warnings(plan)
+        return {status.name.lower(): count for status, count in counts.totals.items()}
+
+    def work(self, count: int = 1_000, *, ok: bool = True) -> list[str]:
+        """Finish tasks as a single agent would, and return their briefs' first lines."""
+        titles: list[str] = []
+        while len(titles) < count and (lease := self.store.claim("q", worker="w")):
+            titles.append(lease.brief.get("do", "(join)").partition("\n")[0])
+            self.store.submit(lease.task_id, lease.fencing_token, ok=ok, error=None if ok else "broken")
+        return titles
+
+
+@pytest.fixture
+def lists(store: Tessera, tmp_path: Path) -> Lists:
+    return Lists(store, tmp_path)
+
+
+def test_a_task_that_becomes_ready_keeps_its_place(lists: Lists) -> None:
+    lists.up("- [ ] A id=a\n- [ ] B after=a\n" + "".join(f"- [ ] {title}\n" for title in "CDEFG"))
+    assert lists.work() == list("ABCDEFG")
+
+
+def test_edits_do_not_repeat_finished_tasks(lists: Lists) -> None:
+    assert lists.up("## API\n- [ ] Test\n- [ ] Ship\n## Web\n- [ ] Test\n- [ ] Form\n  - [ ] Label\n") == {
+        "new": 5
+    }
+    lists.work()
+    edited = (
+        "## Web\n- [ ] Form\n  A note.\n  - [ ] Label\n- [ ] Test\n## API ✅\n- [x] Test\n- [ ] **Ship**\n"
+    )
+    assert (lists.up(edited), lists.warnings) == ({"done": 4}, [])
+    moved = "## API\n## Web\n- [ ] Ship\n- [ ] Test\n- [ ] Signup form\n  - [ ] Label\n"
+    assert lists.up(moved) == {"done": 3, "new": 1}
+    assert ["seems to have moved" in warning for warning in lists.warnings] == [True, True]
+    assert lists.up("## Mobile\n- [ ] Ship\n") == {"new": 1}
+
+
+def test_another_file_has_its_own_tasks_unless_it_was_renamed(lists: Lists) -> None:
+    text = "- [ ] Update the docs\n- [ ] Release\n"
+    lists.up(text, "a.md")
+    lists.work()
+    assert lists.up(text, "b.md") == {"new": 2}
+    (lists.directory / "a.md").unlink()
+    assert lists.up(text, "c.md") == {"done": 2}
+
+
+def test_edits_reach_tasks_that_have_not_started(lists: Lists) -> None:
+    lists.up("- [ ] A\n- [ ] B\n- [ ] C id=c\n- [ ] D after=c\n- [ ] E\n")
+    lease = lists.store.claim("q", worker="w")
+    assert lease
+    edited = "- [ ] A\n  Late.\n- [ ] B\n  In time.\n- [ ] C id=c after=e\n- [ ] D after=c\n- [ ] E id=e\n"
+    assert lists.up(edited) == {"queued": 1, "updated": 2, "replaced": 2}
+    assert "'A' has already started" in lists.warnings[0]
+    assert "In time." in lists.store.tasks("q", "ready").tasks[0].brief["do"]
+    assert lists.up(edited) == {"queued": 5}
+    assert lists.work() == list("BECD")
+    assert lists.up(edited) == {"queued": 1, "done": 4}
+
+
+def test_an_interrupted_run_is_completed(lists: Lists, monkeypatch: pytest.MonkeyPatch) -> None:
+    lists.up("- [ ] A id=a\n- [ ] B id=b\n")
+    edited, enqueue = "- [ ] A id=a after=c\n- [ ] B id=b after=a\n- [ ] C id=c\n", Tessera.enqueue
+
+    def enqueue_one(store: Tessera, request: Any) -> None:
+        enqueue(store, request)
+        raise Unavailable("the store has gone")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Tessera, "enqueue", enqueue_one)
+        for _ in range(2):
+            with pytest.raises(Unavailable):
+                lists.up(edited)
+    assert lists.up(edited) == {"queued": 2, "replaced": 1}
+    assert lists.work() == list("CAB")
+
+
+def test_requeued_and_removed_tasks_count_as_done(lists: Lists, world: World) -> None:
+    text = "- [ ] A id=a\n"
+    lists.up(text)
+    lists.work(ok=False)
+    assert lists.up(text) == {"failed": 1}
+    lists.store.requeue(lists.warnings[0].split()[-1])
+    assert (lists.up(text), lists.warnings) == ({"queued": 1}, [])
+    lists.work()
+    assert lists.up(text) == {"done": 1}
+    lists.store.set_retention("queue", "q", 1)
+    world.advance(2 * 86_400)
+    lists.store.remove_expired()
+    assert lists.store.tasks("q").tasks == []
+    assert lists.up(text + "- [ ] B after=a\n") == {"done": 1, "new": 1}
+    assert lists.work() == ["B"]
+
+
+def test_tasks_of_earlier_releases_do_not_run_again(lists: Lists) -> None:
+    """Those made one task of equal items under different headings, so only one of them is done."""
+    for task_id, text in (
+        ("do-9d6322c1f4d9", "Login"),
+        ("do-9397ffdad8db", "Test it\n\nIt is a part of: Login"),
+    ):
+        lists.store.enqueue(queue="q", kind="task", task_id=task_id, brief={"do": text})
+    lists.work()
+    assert lists.up("- [ ] Login alone=port:80 effect=public\n  - [ ] Test it\n") == {"done": 2}
+    assert lists.up("# A\n- [ ] Login\n  A note.\n  - [ ] Test it\n# B\n- [ ] Login\n") == {
+        "done": 2,
+        "new": 1,
+    }
+
+
+def test_joins_survive_progress(lists: Lists) -> None:
+    """Ticking an item regroups the joins, which is no reason to replace the tasks that wait for them."""
+    storing.store(lists.store, tasks.of(phases(102), "q"))
+    assert lists.work(1) == ["Step 0"]
+    plan = phases(102)
+    plan.items[1].skipped = "done"
+    assert storing.store(lists.store, tasks.of(plan, "q")).totals == {storing.Status.QUEUED: 203}
+    titles = lists.work()
+    assert [title for title in titles if title != "(join)"] == [f"Step {n % 102}" for n in range(1, 204)]
+    assert titles.count("(join)") == 3
