@@ -58,7 +58,7 @@ def test_skipped_dependencies_pass_on_what_they_wait_for() -> None:
 def test_a_parent_ends_after_its_parts(is_group: bool, last: list[str]) -> None:
     parent = item("P", "S", "A", is_group=is_group)
     parts = item("A", parent=parent), item("B", "A", parent=parent)
-    assert waits(plan_of(item("S"), parent, *parts, item("Z", "P"))) == ["S:", "A: S", "B: S A", *last]
+    assert waits(plan_of(item("S"), parent, *parts, item("Z", "P"))) == ["S:", "A: S", "B: A S", *last]
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,7 @@ def test_dry_run_needs_nothing_but_uses_a_store(tmp_path: Path, monkeypatch: pyt
         lease = store.claim("tasks", worker="w")
         assert lease
         assert "Plan: " in lease.brief["do"]
-        store.submit(lease.task_id, lease.fencing_token, ok=True)
+        store.submit(lease.task_id, lease.fencing_token, {}, "first")
         output = CliRunner().invoke(main, ["up", "plan.md", "--dry-run"]).output
         assert "Soup  (line 5; already done;" in output
         assert "2 new, 1 already done, 1 skipped" in output

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+import tessera
 from tessera import Tessera
 from tessera.core.errors import Unavailable
 from tessera.plans import preview, reading, storing, tasks
-from tessera.testing import World
 from tests.plans.test_graph import phases
 
 
@@ -35,13 +36,15 @@ class Lists:
         titles: list[str] = []
         while len(titles) < count and (lease := self.store.claim("q", worker="w")):
             titles.append(lease.brief.get("do", "(join)").partition("\n")[0])
-            self.store.submit(lease.task_id, lease.fencing_token, ok=ok, error=None if ok else "broken")
+            self.store.submit(lease.task_id, lease.fencing_token, {}, lease.task_id, ok=ok)
         return titles
 
 
 @pytest.fixture
-def lists(store: Tessera, tmp_path: Path) -> Lists:
-    return Lists(store, tmp_path)
+def lists(tmp_path: Path) -> Iterator[Lists]:
+    """Uses the real clock, because tasks are ordered by the time at which they were stored."""
+    with tessera.open(str(tmp_path / "store.db")) as store:
+        yield Lists(store, tmp_path)
 
 
 def test_a_task_that_becomes_ready_keeps_its_place(lists: Lists) -> None:
@@ -62,6 +65,13 @@ def test_edits_do_not_repeat_finished_tasks(lists: Lists) -> None:
     assert lists.up(moved) == {"done": 3, "new": 1}
     assert ["seems to have moved" in warning for warning in lists.warnings] == [True, True]
     assert lists.up("## Mobile\n- [ ] Ship\n") == {"new": 1}
+
+
+def test_renumbering_keeps_tasks(lists: Lists) -> None:
+    lists.up("- [ ] T001 Model\n- [ ] T002 View (depends on T001)\n")
+    lists.work()
+    renumbered = "- [ ] T001 Setup\n- [ ] T002 Model\n- [ ] T003 View (depends on T002)\n"
+    assert lists.up(renumbered) == {"new": 1, "done": 2}
 
 
 def test_another_file_has_its_own_tasks_unless_it_was_renamed(lists: Lists) -> None:
@@ -103,7 +113,7 @@ def test_an_interrupted_run_is_completed(lists: Lists, monkeypatch: pytest.Monke
     assert lists.work() == list("CAB")
 
 
-def test_requeued_and_removed_tasks_count_as_done(lists: Lists, world: World) -> None:
+def test_requeued_and_removed_tasks_count_as_done(lists: Lists) -> None:
     text = "- [ ] A id=a\n"
     lists.up(text)
     lists.work(ok=False)
@@ -112,8 +122,7 @@ def test_requeued_and_removed_tasks_count_as_done(lists: Lists, world: World) ->
     assert (lists.up(text), lists.warnings) == ({"queued": 1}, [])
     lists.work()
     assert lists.up(text) == {"done": 1}
-    lists.store.set_retention("queue", "q", 1)
-    world.advance(2 * 86_400)
+    lists.store.set_retention("tasks", "q", 0)
     lists.store.remove_expired()
     assert lists.store.tasks("q").tasks == []
     assert lists.up(text + "- [ ] B after=a\n") == {"done": 1, "new": 1}

@@ -44,7 +44,7 @@ def sources_of(plan: Plan) -> dict[Item, Source]:
     seen: Counter[str] = Counter()
     paths: dict[Item | None, str] = {None: ""}
     for item in plan.items:
-        file, title = name_of(item.place.file), text_digest(item.title)
+        file, title = name_of(item.place.file), text_digest(_without_key(item))
         headings = [digest_of(heading) for heading in item.headings]
         section, heading = digest(*headings), "".join(headings[-1:])
         paths[item] = digest(paths[item.parent], title)
@@ -81,6 +81,12 @@ def digest(*parts: str) -> str:
 def repository_of(path: Path) -> Path | None:
     """Return the root of the checkout that contains an absolute path."""
     return next((directory for directory in path.parents if (directory / ".git").exists()), None)
+
+
+def _without_key(item: Item) -> str:
+    """Return a title without its leading id, so that renumbering a plan keeps its tasks."""
+    first, _, rest = item.title.partition(" ")
+    return rest if rest and first.strip("*_`[]:.)") == item.key else item.title
 
 
 def _name_of(file: str) -> str:

@@ -39,7 +39,9 @@ def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = Non
         if not depth and item.headings != headings:
             headings = item.headings
             lines += [" > ".join(text[:_TITLE_CHARS_MAX] for text in headings) or "(no heading)"]
-        name = " ".join(filter(None, (item.key, item.title[:_TITLE_CHARS_MAX])))
+        name = item.title[:_TITLE_CHARS_MAX]
+        if item.key is not None and item.key not in name:
+            name = f"{item.key} {name}"
         if task := tasks.get(item):
             status = counts.statuses.get(item, Status.NEW) if counts else Status.NEW
             text = f"{names[task.task_id]} {name}  ({'; '.join(_details(task, status, names))})"

@@ -86,7 +86,7 @@ def _text(item: Item, file: str) -> str:
     origin = [f"Plan: {file} (do only this item, and do not mark it as done there)"] if file else []
     if item.headings:
         origin.append("Section: " + " > ".join(_shortened(text, _NAME_CHARS_MAX) for text in item.headings))
-    if item.key is not None:
+    if item.key is not None and item.key not in item.title:
         origin.append(f"Item: {item.key}")
     paragraphs = [item.title, item.body.strip("\n"), "\n".join(origin)]
     remaining = CONTEXT_CHARS_MAX
@@ -104,14 +104,14 @@ def _shortened(text: str, chars_max: int) -> str:
 
 def _validate(item: Item, request: dict[str, Any]) -> None:
     try:
-        size = len(msgspec.json.encode(request["brief"]))
-        msgspec.convert(request, TaskSpec)
+        encoded = msgspec.json.encode(request)
+        msgspec.json.decode(encoded, type=TaskSpec)
     except UnicodeEncodeError:
         raise InvalidRequest(f"{item.place}: the item has a lone surrogate escape. Remove it") from None
     except msgspec.ValidationError as error:
         problem, name = decoding_errors.expected(error, TaskSpec)
         raise InvalidRequest(f"{item.place}: {name.replace('effect_class', 'effect')}: {problem}") from None
-    if size > _BYTES_MAX:
+    if len(encoded) > _BYTES_MAX:
         raise InvalidRequest(
             f"{item.place}: the item is larger than {_BYTES_MAX >> 10} KiB. Move its details into a file"
         )
