@@ -120,11 +120,14 @@ def test_requeued_and_removed_tasks_count_as_done(lists: Lists) -> None:
     assert lists.up(text) == {"failed": 1}
     lists.store.requeue(lists.warnings[0].split()[-1])
     assert (lists.up(text), lists.warnings) == ({"queued": 1}, [])
-    lists.work()
-    assert lists.up(text) == {"done": 1}
     lists.store.set_retention("tasks", "q", 0)
     lists.store.remove_expired()
-    assert lists.store.tasks("q").tasks == []
+    assert lists.up(text) == {"queued": 1}
+    lists.work()
+    assert lists.up(text) == {"done": 1}
+    lists.store.enqueue(queue="q", kind="task", brief={}, delay_seconds=600)  # the newest task is always kept
+    lists.store.remove_expired()
+    assert lists.store.tasks("q", "done").tasks == []
     assert lists.up(text + "- [ ] B after=a\n") == {"done": 1, "new": 1}
     assert lists.work() == ["B"]
 

@@ -38,7 +38,7 @@ def test_up_continues_after_a_kill(project: Project, cli: InProcess) -> None:
     project.write_config(
         {"program": AGENT, "count": 2, "queue": "tasks"}, landing={"check": "test -e README"}
     )
-    project.write("tasks.txt", "- > write a.txt one\n- [x] > write done.txt before")
+    project.write("tasks.txt", "- [ ] > write a.txt one\n- [x] > write done.txt before")
     with project.start("up", "tasks.txt") as first:
         until(lambda: "tasks" in project.store.counts().queues)
         project.task("long", "write b.txt two", "leave 600", "think", "write c.txt three", queue="tasks")

@@ -15,9 +15,11 @@ from tessera.plans import identity, legacy_ids
 from tessera.plans.identity import Source
 from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskView
+from tessera.swarm.runners.work import RETURNED
 
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
 _OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
+_GENERATED_PREFIX: Final = "t_"
 _REMOVED: Final = "removed by retention"  # in the error for a task of which only the id remains
 
 
@@ -28,7 +30,7 @@ class StoredTasks:
         self._store = store
         self.by_id = {task.task_id: task for task in _all_tasks(store, queue)}  # oldest first
         self._successors = {task.requeued_from: task for task in self.by_id.values() if task.requeued_from}
-        self.from_plans = [task for task in self.by_id.values() if _OWN_ID.fullmatch(task.task_id)]
+        self.from_plans = [task for task in self.by_id.values() if _is_from_plan(task)]
 
     def latest(self, task_id: str) -> TaskView | None:
         """Return a task or, if it was requeued, its last successor. Return None if it is not stored."""
@@ -125,6 +127,14 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
         if task_id is not None and not (task and identity.SOURCE in task.brief):
             found.setdefault(task_id, item)
     return {item: task_id for task_id, item in found.items()}
+
+
+def _is_from_plan(task: TaskView) -> bool:
+    """Return True for an item's first task, or for its successor once retention has removed the first."""
+    is_successor = identity.SOURCE in task.brief and task.task_id.startswith(_GENERATED_PREFIX)
+    return bool(_OWN_ID.fullmatch(task.task_id)) or (
+        is_successor and task.requeued_from is None and RETURNED not in task.brief
+    )
 
 
 def _has_title(text: str, item: Item) -> bool:
