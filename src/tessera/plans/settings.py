@@ -10,7 +10,7 @@ from tessera.plans.model import Item, Remark
 
 _SETTING: Final = re.compile(r"(alone|effect|after|id)=([^`]+)")
 # `id=` and `after=` are common in code and URLs, so they count only as words of their own.
-_MISPLACED: Final = re.compile(r"(?:(?<![\w-])(?:alone|effect)|(?<![^\s(])after)=[^\s`\"'{]{1,80}")
+_MISPLACED: Final = re.compile(r"(?:(?<![\w-])(?:alone|effect)|(?<![^\s(`])(?<!\w\()after)=[^\s`\"'{]{1,80}")
 _RESOURCE_SEPARATOR: Final = re.compile(r",(?=\w+:)")
 _PATH: Final = "path:"
 

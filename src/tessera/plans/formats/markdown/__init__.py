@@ -17,6 +17,7 @@ from tessera.plans.formats.markdown import (
     spec_kit,
     steps,
     tables,
+    task_headings,
 )
 from tessera.plans.formats.markdown.backlog import read_directory
 from tessera.plans.formats.markdown.document import Document
@@ -28,7 +29,10 @@ __all__ = ["FORMATS", "read", "read_directory"]
 # How to recognize and read each format, most specific first.
 _READERS: Final[dict[str, tuple[Callable[[Document], bool], Callable[[Document], Plan]]]] = {
     module.NAME: (module.matches, module.read)
-    for module in (backlog, spec_kit, kiro, steps, openspec, ralph, checklist, tables, lines, bullets)
+    for module in (
+        *(backlog, spec_kit, kiro, steps, openspec, ralph, checklist),
+        *(task_headings, tables, lines, bullets),
+    )
 }
 FORMATS: Final = tuple(_READERS)
 
@@ -42,8 +46,8 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
     name = format or next((name for name, (matches, _) in _READERS.items() if matches(document)), None)
     if name is None:
         raise InvalidRequest(
-            f"{file}:1: found no checklist, bullet list or table with a Task column. "
-            f"Write each task as '- [ ] text', or pass --format {lines.NAME} to make every line a task."
+            f"{file}:1: this looks like a document, not a list of tasks. Write each task as '- [ ] text', "
+            f"or pass --format {bullets.NAME} or --format {lines.NAME} to make every bullet or line a task."
         )
     plan = _READERS[name][1](document)
     if name != backlog.NAME:

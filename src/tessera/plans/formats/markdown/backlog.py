@@ -15,6 +15,7 @@ from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 
 NAME: Final = "backlog"
 _MARKER: Final = re.compile(r"<!-- [A-Z_:]+:(?:BEGIN|END) -->")
+_ID: Final = re.compile(r"id:\D*+\d")
 _DIRECTORIES: Final = {"completed": DONE, "archive": DROPPED, "drafts": "draft"}
 _OTHER_DIRECTORIES: Final = ("decisions", "docs", "milestones")
 
@@ -48,7 +49,8 @@ def read_directory(files: list[tuple[str, str]]) -> Plan:
 
 
 def _is_task(lines: list[str]) -> bool:
-    return front_matter.names(lines) >= {"id", "title", "status"}
+    is_numbered = any(_ID.match(line) for line in lines)  # the pages of documentation sites have ids too
+    return is_numbered and front_matter.names(lines) >= {"title", "status"}
 
 
 def _plan(files: list[tuple[str, list[str]]]) -> Plan:
@@ -89,7 +91,7 @@ def _task(name: str, lines: list[str], remarks: list[Remark]) -> tuple[Item, dic
     item = Item(Place(name, 1), " ".join(title.split()), key or None, body, priority=marks.priority(priority))
     directory = next(filter(None, map(_DIRECTORIES.get, PurePath(name).parts[-3:-1])), None)
     item.skipped = marks.of_status(status) or directory or ("draft" if status.lower() == "draft" else None)
-    if not item.skipped and not marks.is_open(status):
+    if not item.skipped and not marks.is_known(status):
         text = f"The status '{status}' is unknown, so this task will run. Set it to Done to skip it."
         remarks.append(Remark(item.place, text, is_warning=True))
     remarks += settings.take(item)

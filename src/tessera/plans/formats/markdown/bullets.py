@@ -6,17 +6,20 @@ import re
 from typing import Final
 
 from tessera.plans.formats.markdown import items, marks
-from tessera.plans.formats.markdown.document import Document
+from tessera.plans.formats.markdown.document import Document, Entry, Section
 from tessera.plans.model import DONE, Item, Plan
 
 NAME: Final = "bullets"
 _ANCHOR: Final = re.compile(r"\[[^\]]*\]\(#[^)]*\)")
+_PROSE_LINES_MAX: Final = 30
 _NOTES: Final = ("notes", "references", "links", "see also", "legend", "contents", "table of contents")
 
 
 def matches(document: Document) -> bool:
-    """Return True if the file has a list, even if all of it is in comments."""
-    return bool(document.entries) or document.has_commented_list
+    """Return True if the file has a list, even one that is commented out, and is not a long document."""
+    return (bool(document.entries) or document.has_commented_list) and len(
+        _prose(document)
+    ) <= _PROSE_LINES_MAX
 
 
 def read(document: Document) -> Plan:
@@ -30,9 +33,8 @@ def read(document: Document) -> Plan:
         if entry.mark and item.skipped != DONE:
             text = f"Skipped because its checkbox is [{entry.mark}]. Change it to [ ] to run it."
             document.remark(entry.line, text, is_warning=True)
-    prose = [line for section in document.sections for line in section.prose if line not in document.code]
-    prose = [line for line in prose if not document.lines[line].rstrip("* ").endswith(":")]
-    if prose:
+    _skip_ticked_sections(document, found)
+    if prose := _prose(document):
         text = f"Every top-level bullet is read as a task. Other lines ignored: {len(prose)}, from here."
         document.remark(prose[0], text, is_warning=True)
     return Plan(NAME, items.finish(document, found))
@@ -41,9 +43,27 @@ def read(document: Document) -> Plan:
 def _why_skipped(item: Item) -> str | None:
     if _ANCHOR.fullmatch(item.title):
         return "table of contents"
-    by_heading = next(filter(None, map(marks.of_text, item.headings)), None)
-    return marks.of_text(item.title) or items.under_heading(item) or by_heading
+    return marks.of_text(item.title) or items.under_heading(item)
+
+
+def _skip_ticked_sections(document: Document, found: dict[Entry, Item]) -> None:
+    """Skip the items below a heading such as "Phase 1 ✅". In the file's title, a tick is decoration."""
+    reported: set[Section] = set()
+    for entry, item in found.items():
+        title = entry.section.title if entry.section.level > 1 else ""
+        if not item.skipped and (reason := marks.of_text(title)) and marks.of_status(title):
+            item.skipped = reason
+            if entry.section not in reported:
+                reported.add(entry.section)
+                text = f"This heading is marked as {reason}, so its items are skipped."
+                document.remark(entry.section.line, text, is_warning=True)
 
 
 def _is_note(item: Item) -> bool:
     return bool(item.headings) and marks.words(item.headings[-1]) in _NOTES
+
+
+def _prose(document: Document) -> list[int]:
+    """Return the lines outside the lists, except code and lines that introduce a list."""
+    lines = (line for section in document.sections for line in section.prose if line not in document.code)
+    return [line for line in lines if not document.lines[line].rstrip("* ").endswith(":")]

@@ -75,6 +75,9 @@ def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
         if item.parent and item.parent.skipped == DROPPED:
             item.skipped = item.skipped or DROPPED
         document.remarks += settings.take(item)
+        if item.is_group and (item.alone or item.effect_class):
+            text = "alone= and effect= have no effect on a group. Put them on each of its items."
+            document.remark(item.place.line - 1, text, is_warning=True)
     explicit = {item.key for item in found}
     for item, key in zip(found, keys, strict=True):
         if item.key is None and counts[key] == 1 and key not in explicit:
@@ -89,8 +92,8 @@ def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | Non
     if marks.is_struck(item.title):
         return DROPPED
     reason = by_box or under_heading(item) or marks.of_text(item.title)
-    if by_box or reason == DONE:
-        cause = f"its checkbox is [{entry.mark}]" if by_box else "its text or heading says that it is done"
+    if reason:
+        cause = f"its checkbox is [{entry.mark}]" if by_box else f"its text or heading marks it as {reason}"
         advice = "Change it to [ ]" if by_box else "Remove that mark or move the item"
         document.remark(entry.line, f"Skipped because {cause}. {advice} to run it.", is_warning=True)
     return reason or ("optional" if entry.is_optional else None)
@@ -101,7 +104,7 @@ def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: 
 
     `has_notes` is True for formats that normally have sections of plain bullets.
     """
-    top = [entry for entry in document.entries if entry.parent is None]
+    top = [entry for entry in document.entries if entry.parent is None and (entry.text or entry.lines)]
     ignored = [entry for entry in top if entry not in chosen]
     if ignored:
         text = f"Only checkboxes are tasks in this file. Plain bullets ignored: {len(ignored)}."
@@ -115,7 +118,3 @@ def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: 
     if mixed:
         text = f"Bullets next to checkboxes are ignored ({len(mixed)}, from here). Add [ ] to run them."
         document.remark(next(iter(mixed)).line, text, is_warning=True)
-    for table in document.tables:
-        if any("[ ]" in cell for _, cells in table.rows for cell in cells):
-            text = "Checkboxes in this table are ignored. Pass --format table to read it instead of the list."
-            document.remark(table.line, text, is_warning=True)

@@ -30,7 +30,7 @@ def read(document: Document) -> Plan:
     found = items.of_boxes(document, lambda mark: None if mark in _UNFINISHED else marks.of_box(mark))
     items.report_ignored(document, found, has_notes=True)
     numbered: dict[str, Item] = {}
-    for entry, item in found.items():
+    for item in found.values():
         if number := references.key_of(item.title):
             numbered[number] = item
             item.parent = item.parent or numbered.get(number.rpartition(".")[0])  # parts may be unindented
@@ -38,7 +38,8 @@ def read(document: Document) -> Plan:
             item.parent.is_group = True
         if item.parent and item.parent.skipped == "optional":
             item.skipped = item.skipped or item.parent.skipped
-        if entry.mark in _UNFINISHED and not item.skipped:
+    for entry, item in found.items():
+        if entry.mark in _UNFINISHED and not item.skipped and not item.is_group:
             text = (
                 f"[{entry.mark}] means started or queued in Kiro, so this task will run. Tick it to skip it."
             )

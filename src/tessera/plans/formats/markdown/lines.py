@@ -12,6 +12,7 @@ from tessera.plans.model import Item, Plan
 NAME: Final = "lines"
 _WORD: Final = re.compile(r"[^\W_]")
 _COMMENT: Final = re.compile(r"#(?!\d)")  # "#12 Fix the build" is a task
+_BULLET: Final = re.compile(r"^[-*+•] +")
 _PROSE: Final = re.compile(r"^(?:\*\*|[>!<|\[])|[a-z]{2}[.!?] [A-Z]|[:,]$")
 
 
@@ -21,7 +22,7 @@ def matches(document: Document) -> bool:
     has_headings = document.is_markdown and len(document.sections) > 1
     if document.has_commented_list or (document.is_markdown and (document.code or document.tables)):
         return False
-    if top := [entry for entry in document.entries if entry.parent is None]:
+    if top := [entry for entry in document.entries if entry.parent is None and entry.marker]:
         lazy = [document.lines[line] for entry in top for line in entry.lines if line not in document.code]
         count = sum(not _PROSE.search(text) for text in texts + lazy if text[:1].strip())
         is_first = any(section.prose and section.prose[0] < top[0].line for section in document.sections)
@@ -33,7 +34,8 @@ def matches(document: Document) -> bool:
 def read(document: Document) -> Plan:
     """Return an item for each line except headings and comments. Bullets are details of the line above."""
     sections = {section.line: section for section in document.sections[1:]}
-    bullets = {entry.line for entry in document.entries}
+    bullets = {entry.line for entry in document.entries if entry.marker}
+    boxes = {entry.line: entry for entry in document.boxes}
     section = document.sections[0]
     found: dict[Entry, Item] = {}
     details: dict[Item, list[int]] = {}
@@ -52,8 +54,10 @@ def read(document: Document) -> Plan:
                     "This line is a separate task, but looks like a continuation. If it is, join the lines."
                 )
                 document.remark(index, warning, is_warning=True)
-            last = Item(document.place(index), text, headings=section.path)
+            last = Item(document.place(index), _BULLET.sub("", text), headings=section.path)
             last.skipped = marks.of_text(text) or items.under_heading(last)
+            if box := boxes.get(index):
+                last.title, last.box, last.skipped = box.text, box.box, marks.of_box(box.mark or "")
             found[Entry(index, 0, "", text, section)] = last
     for item, lines in details.items():
         item.body = document.text(lines)

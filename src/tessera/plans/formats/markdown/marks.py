@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from tessera.plans import vocabulary
 from tessera.plans.model import DONE, DROPPED
 
 _TICKS: Final = "✅✔✓☑☒🗹"
@@ -16,14 +17,10 @@ _ABANDONED: Final = (
 _SUFFIX: Final = r"(?: (?:tasks|items|work|features|issues|recently|today|so far|for now))?(?: v?\d[\d ]*)?"
 _DONE_HEADING: Final = re.compile(rf"(?:\d+ )*(?:recently |already |what s )?(?:{_FINISHED}){_SUFFIX}")
 _DROPPED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:{_ABANDONED}){_SUFFIX}")
-_DONE_STATUS: Final = re.compile(rf"(?:{_FINISHED}|x)\b")
-_DROPPED_STATUS: Final = re.compile(rf"(?:{_ABANDONED})\b")
-_OPEN_STATUS: Final = re.compile(
-    r"$|(?:to ?do|open|new|not started|planned|pending|backlog|ready|next|in progress|doing|wip|started|no)\b"
-)
+_REMARK: Final = re.compile(r"[(:;,.\u2013\u2014]| - | (?:in|on|to|by) ")  # starts a note after a status
 _DONE_TAG: Final = re.compile(
     rf"^(?:\*\*)?(?:[{_TICKS}]|:white_check_mark:|:heavy_check_mark:|DONE\b|(?i:done:|[(\[]done[)\]]))|"
-    rf"(?:[{_TICKS}]\ufe0f?|\bDONE|(?i:[(\[](?:done|completed)[)\]]))(?:\*\*)?$"
+    rf"(?:[{_TICKS}]\ufe0f?|[-:*\u2013\u2014] ?DONE|(?i:[(\[](?:done|completed)[)\]]))(?:\*\*)?$"
 )
 _STRUCK: Final = re.compile(r"(?:\*\*)?(?:T?[\d.]++ )?~~[^~]++~~(?:\*\*)?\s*+(?:$|[^\w\s`]|[A-Z]{4})")
 _ASIDE: Final = re.compile(r"\([^()]*\)")
@@ -54,25 +51,35 @@ def of_text(text: str) -> str | None:
 def of_heading(title: str) -> str | None:
     """Return `DONE` or `DROPPED` for a heading such as "Done" or "Out of scope"."""
     name = words(_ASIDE.sub("", title))
-    return DONE if _DONE_HEADING.fullmatch(name) else DROPPED if _DROPPED_HEADING.fullmatch(name) else None
+    if _DONE_HEADING.fullmatch(name):
+        return DONE
+    if _DROPPED_HEADING.fullmatch(name):
+        return DROPPED
+    return DONE if vocabulary.state_of(name) == DONE else None
 
 
 def of_status(status: str) -> str | None:
-    """Return `DONE` or `DROPPED` for a status that means so."""
-    name = words(status)
-    if _DROPPED_STATUS.match(name):
-        return DROPPED
-    return DONE if _DONE_STATUS.match(name) or of_text(status) == DONE else None
+    """Return why an item with this status is skipped, or None if it is open or the status is unknown."""
+    state = _state(status)
+    return None if state == vocabulary.OPEN else state
 
 
-def is_open(status: str) -> bool:
-    """Return True for a status that is known to mean unfinished."""
-    name = words(status)
-    return bool(_OPEN_STATUS.match(name)) if name else status.strip() in ("", "-", "[ ]", "⬜", "☐", "🔲")
+def is_known(status: str) -> bool:
+    """Return True if a status is understood."""
+    return _state(status) is not None
 
 
 def priority(text: str) -> int:
-    """Return the priority that a word such as "High" or "P1" stands for. The default is 0."""
-    levels = {"critical": 2, "urgent": 2, "highest": 2, "p0": 2, "high": 1, "p1": 1}
-    levels |= {"low": -1, "lower": -1, "p3": -1, "lowest": -2, "p4": -2}
-    return next((levels[word] for word in words(text).split() if word in levels), 0)
+    """Return the priority that a text such as "High priority" or "P1" states. The default is 0."""
+    return next(
+        (value for word in words(text).split() if (value := vocabulary.priority_of(word)) is not None), 0
+    )
+
+
+def _state(status: str) -> str | None:
+    if status.strip(" -\u2013\u2014") in ("", "[ ]", "⬜", "☐", "🔲") or words(status) == "no":
+        return vocabulary.OPEN
+    if words(status) in ("x", "y", "yes", "true", "100"):
+        return DONE
+    state = vocabulary.state_of(status) or vocabulary.state_of(_REMARK.split(status, 1)[0])
+    return state or of_heading(status) or of_text(status)

@@ -28,9 +28,25 @@ _HEADING_MAX: Final = 300  # characters; headings are copied into every item bel
 def parse(text: str, file: str) -> Document:
     """Parse a file. Raise `InvalidRequest` if it is nested too deeply."""
     lines = split_lines(text)
+    document = _parse(lines, lines, file)
+    if (
+        any(remark.is_warning for remark in document.remarks)
+        and (nested := syntax.with_nested_fences(lines)) != lines
+    ):
+        repaired = _parse(lines, nested, file)
+        if len(repaired.boxes) > len(document.boxes):
+            line = next(index for index, text in enumerate(nested) if text != lines[index])
+            repaired.remark(
+                line, "Code blocks are read as nested, although their fences have the same length."
+            )
+            return repaired
+    return document
+
+
+def _parse(lines: list[str], source: list[str], file: str) -> Document:
     document = Document(file, lines, front_matter.length(lines))
     document.is_sequential = front_matter.is_sequential(lines[: document.start])
-    _Builder(document).add(syntax.tokens([""] * document.start + lines[document.start :], file))
+    _Builder(document).add(syntax.tokens([""] * document.start + source[document.start :], file))
     return document
 
 
@@ -130,7 +146,7 @@ class _Builder:
                 owner = self._entry(index, marker, self._enclosing(indent))
                 if self.open:
                     self.open[-1] = owner
-            elif owner and not (line[:1].strip() and _is_separate(line)):
+            elif owner and not (line[:1].strip() and (not owner.marker or _is_separate(line))):
                 owner.lines.append(index)
             elif line.strip():
                 owner = self.last = None
@@ -164,6 +180,7 @@ class _Builder:
             # A fence that was meant to close a block opens one if an inner block closed the outer.
             is_suspect = is_code and any(line.startswith(token.markup) for line in content)
             text = f"Checkboxes in this {kind} are not tasks ({hidden} ignored)."
+            text += " If blocks are nested, give the outer one a longer fence." if is_suspect else ""
             document.remark(span.start, text, is_warning=is_suspect)
 
 

@@ -12,7 +12,7 @@ from tessera.plans.model import Item
 
 _ID: Final = r"(?:[A-Z]{1,8}-?|#)?\d{1,9}(?:\.\d{1,9}){0,5}[a-z]?(?!\w|\.\d)"
 _KEY: Final = re.compile(
-    rf"[*_`~\[]{{0,4}}(?:Task )?(?!\d+[a-z]? )({_ID})[*_`\]]{{0,3}}[.:)]?[*_]{{0,2}}(?:\s|$)",
+    rf"[*_`~\[]{{0,4}}(?:Task )?(?!\d+[a-z]? [^-\u2013\u2014])({_ID})[*_`\]]{{0,3}}[.:)]?[*_]{{0,2}}(?:\s|$)",
 )
 _RANGE: Final = re.compile(rf"({_ID})(?:`? ?(?:[-\u2013\u2014~]|\.\.\.?|through|to) ?`?({_ID}))?")
 _DEPENDS: Final = re.compile(
@@ -22,7 +22,8 @@ _DEPENDS: Final = re.compile(
     re.I,
 )
 _SEPARATOR: Final = re.compile(r"(?: ?\([^()]{0,80}\))?(?:[ ,&+/`*]|\band\b|\b[Tt]asks?\b){0,12}")
-_RANGE_MAX: Final = 1000
+_DIGITS: Final = re.compile(r"\d+")
+_RANGE_MAX: Final = 300
 
 
 def key_of(title: str) -> str | None:
@@ -37,7 +38,13 @@ class Index:
     def __init__(self, items: Sequence[Item]) -> None:
         self._keyed = [item for item in items if item.key]
         counts = Counter(item.key for item in self._keyed)
+        self._keys = set(counts)
+        self._shapes = {_DIGITS.sub("0", key) for key in counts if key}
         self._positions = {item.key: at for at, item in enumerate(self._keyed) if counts[item.key] == 1}
+
+    def is_missing(self, name: str) -> bool:
+        """Return True if a name has the form of this file's ids, but no item has it."""
+        return name not in self._keys and _DIGITS.sub("0", name) in self._shapes
 
     def listed(self, text: str, start: int = 0) -> Iterator[Item | str]:
         """Yield the items in a list of ids and ranges at `start`, or the text of those that are not found."""
@@ -71,7 +78,11 @@ def link(document: Document, items: Sequence[Item]) -> None:
             named = list(index.listed(text, phrase.end()))
             item.after += (other for other in named if isinstance(other, Item) and other is not item)
             unknown = [other for other in named if isinstance(other, str)]
-            if not named and phrase.start() < len(item.title):
+            is_in_title = phrase.start() < len(item.title)
+            if is_in_title and all(name[0].isalpha() and index.is_missing(name) for name in unknown):
+                item.after += unknown  # the plan is refused, with this line
+                unknown = []
+            if not named and is_in_title and phrase[0].lower().startswith(("depend", "blocked")):
                 unknown = [item.title[phrase.end() : phrase.end() + 40].partition(")")[0]]
             if unknown and not unknown[0].lower().startswith(("none", "nothing")):
                 warning = (

@@ -21,10 +21,14 @@ _PHASE: Final = re.compile(r"\W*+(?:phase|fase)\b", re.I)
 _STORY: Final = re.compile(r"\b(?:User Story |US-?|Story )(\d{1,3})\b")
 _STORY_TAG: Final = re.compile(r"\[US(\d{1,3})\]")
 _TESTS: Final = re.compile(r"\W*+Tests?\b")
+_DEPENDENCIES: Final = re.compile(r"\bdependenc", re.I)
 _WAITS: Final = re.compile(
-    r"\b(?:depends? on|after|requires|blocked by|builds on|extends)\b([^.;]{0,200})", re.I
+    r"\b(?:depends? on|after|requires|blocked by|builds on|extends)\b(?=([^.;]{0,200}))", re.I
 )
-_HEDGE: Final = re.compile(r"\b(?:no|not|may|independent\w*|parallel|but|or)\b| [-\u2013\u2014] ", re.I)
+_HEDGE: Final = re.compile(
+    r"\b(?:no|not|may|independent\w*|parallel|but|or|because)\b| [-\u2013\u2014] ", re.I
+)
+_RUN_MAX: Final = 50
 _RELATION: Final = re.compile(r"\b(?:(depends? on|requires?|after)|blocks?|before)\b|→", re.I)
 
 
@@ -42,20 +46,21 @@ def read(document: Document) -> Plan:
     """Return the phases as groups, and their tasks with the dependencies that the file states or implies."""
     found = items.of_boxes(document)
     items.report_ignored(document, found, has_notes=True)
+    reported: set[Section] = set()
     has_tasks = {entry.section for entry in found if _TASK.match(entry.text)}
     for entry, item in found.items():
         if has_tasks and entry.section not in has_tasks and not item.skipped and not item.is_group:
             item.skipped = "not a numbered task"
-            if item.parent is None:
-                text = "Skipped because its section has no task ids. Give it an id such as T099 to run it."
+            if entry.section not in reported:
+                reported.add(entry.section)
+                text = "This section has no task ids, so it is skipped. To run an item, number it like T099."
                 document.remark(entry.line, text, is_warning=True)
     tasks = items.finish(document, found)
     phases = _phases(document, found)
     stories = _order_phases(phases)
     _read_dependency_notes(document, found, stories)
-    for members in phases.values():
-        _order_tasks(document, members)
-    return Plan(NAME, sorted([*phases, *tasks], key=lambda item: item.place.line))
+    barriers = [barrier for members in phases.values() for barrier in _order_tasks(document, members)]
+    return Plan(NAME, sorted([*phases, *barriers, *tasks], key=lambda item: item.place.line))
 
 
 def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Item]]:
@@ -115,7 +120,7 @@ def _read_dependency_notes(document: Document, found: dict[Entry, Item], stories
         (section, line, document.lines[line]) for section in document.sections for line in section.prose
     ]
     for section, line, text in notes:
-        if not any("depend" in title.lower() for title in section.path[-2:]):
+        if not any(_DEPENDENCIES.search(title) for title in section.path[-2:]):
             continue
         for later, earlier in _story_order(text[:500], stories) + _task_order(text[:500], index):
             if earlier.place.line < later.place.line:
@@ -134,7 +139,7 @@ def _story_order(text: str, stories: dict[str, Item]) -> list[tuple[Item, Item]]
         for clause in _WAITS.finditer(text, subject.end()):
             if not re.search(r"\b(?:no|not|may|n't)\b[^.;]{0,12}$", text[: clause.start()], re.I):
                 pairs += ((subject[1], other) for other in _STORY.findall(_HEDGE.split(clause[1])[0]))
-    steps = [_STORY.findall(step) for step in text.split("→")]
+    steps = [_STORY.findall(step) for step in text.split("→") if not _HEDGE.search(text)]
     for before, after in pairwise(steps):
         pairs += [(after[0], before[-1])] if before and after else []
     return [
@@ -156,8 +161,12 @@ def _task_order(text: str, index: references.Index) -> list[tuple[Item, Item]]:
     return [(one, other) for one in later[:50] if "[P]" in one.title for other in earlier[:50]]
 
 
-def _order_tasks(document: Document, members: list[Item]) -> None:
-    """Make each task of a phase wait for the previous task, or for the previous run of `[P]` tasks."""
+def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
+    """Make each task of a phase wait for the previous task, or for the previous run of `[P]` tasks.
+
+    Return the empty groups that stand for long runs, and keep the number of dependencies linear.
+    """
+    barriers: list[Item] = []
     before: list[Item] = []
     run: list[Item] = []
     postponed: set[Item] = set()  # these wait for a later task, which must not wait for them in turn
@@ -170,11 +179,13 @@ def _order_tasks(document: Document, members: list[Item]) -> None:
             elif other.place.line > item.place.line or other in postponed:
                 postponed.add(item)
         is_parallel = "[P]" in item.title
-        follows_tests = (
-            run and run[-1].headings != item.headings and _TESTS.match("".join(run[-1].headings[-1:]))
-        )
-        if run and (not is_parallel or follows_tests):
+        if run and (not is_parallel or (_is_test(run[-1]) and not _is_test(item))):
             before, run = run, []
+        if is_parallel and len(before) > _RUN_MAX:
+            barriers.append(
+                Item(item.place, "The tests above", after=[*before], parent=item.parent, is_group=True)
+            )
+            before = barriers[-1:]
         stated = set(item.after)
         item.after += (other for other in before if other not in stated)
         if item not in postponed:
@@ -182,6 +193,12 @@ def _order_tasks(document: Document, members: list[Item]) -> None:
                 run.append(item)
             else:
                 before = [item]
+    return barriers
+
+
+def _is_test(item: Item) -> bool:
+    """Return True if a task is under a heading for tests, which are written before the implementation."""
+    return any(_TESTS.match(title) for title in item.headings[-2:])
 
 
 def _phase_of(item: Item) -> Item:

@@ -14,6 +14,7 @@ from tessera.core.errors import InvalidRequest
 
 _DEPTH_MAX: Final = 30  # of lists, each of which takes two of the parser's levels
 _LAZY_LINES_MAX: Final = 8
+_FENCE: Final = re.compile(r" {0,3}```([\w+-]*+)\s*")
 _ITEM: Final = re.compile(r"\s*(?:[-*+]|\d+[.)])\s")
 
 
@@ -28,6 +29,26 @@ def tokens(lines: list[str], file: str) -> list[Token]:
                 "Reduce the nesting."
             )
     return found
+
+
+def with_nested_fences(lines: list[str]) -> list[str]:
+    """Lengthen the fences of each block in which another block with a language starts and ends.
+
+    Markdown ends the outer block at the inner one's end, and then takes the text after it for code.
+    """
+    result, depth, start, is_nested = list(lines), 0, 0, False
+    for index, line in enumerate(lines):
+        if not (fence := _FENCE.fullmatch(line)):
+            continue
+        if not depth:
+            depth, start, is_nested = 1, index, False
+        elif fence[1]:
+            depth, is_nested = depth + 1, True
+        else:
+            depth -= 1
+            if not depth and is_nested:
+                result[start], result[index] = (lines[at].replace("`", "``", 1) for at in (start, index))
+    return result
 
 
 @cache

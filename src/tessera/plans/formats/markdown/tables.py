@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from tessera.plans import settings
+from tessera.plans import settings, vocabulary
 from tessera.plans.formats.markdown import items, marks, references
 from tessera.plans.formats.markdown.document import Document, Table
 from tessera.plans.model import DONE, Item, Plan
@@ -19,12 +19,13 @@ _COLUMNS: Final = {
         *("description", "milestone", "goal", "step", "issue", "scope", "phase"),
     ),
     "status": ("status", "state", "done", "completed", "progress"),
-    "key": ("id", "#", "no", "key", "task id"),
+    "key": ("id", "#", "no", "key", "task id", "order"),
     "after": ("depends on", "depends", "dependencies", "deps", "after", "blocked by"),
     "priority": ("priority", "prio"),
 }
 _NOTHING: Final = ("", "none", "n a", "no")
 _BOX: Final = re.compile(r"(?:- )?\[([ xX])\](?!\() *")
+_LINK: Final = re.compile(r"^\[([^\]]*)\]\(.*")
 _ID: Final = re.compile(r"[*`]*+[A-Za-z#-]{0,8}\d[\w.-]{0,12}[*`]*+")
 
 
@@ -53,7 +54,7 @@ def read(document: Document) -> Plan:
             )
             document.remarks += settings.take(item)
             found[item] = values.get("after", "")
-            if not item.skipped and not marks.is_open(values.get("status", "")):
+            if not item.skipped and not marks.is_known(values.get("status", "")):
                 unknown[values["status"][:40]] = None
         if unknown:
             text = f"Rows with an unknown status will run: {', '.join(list(unknown)[:5])}."
@@ -63,6 +64,15 @@ def read(document: Document) -> Plan:
         document.remark(document.entries[0].line, text, is_warning=True)
     _link(document, found)
     return Plan(NAME, list(found))
+
+
+def report_ignored(document: Document) -> None:
+    """Warn of each table of tasks in a file that is read as a checklist."""
+    for table in document.tables:
+        if (roles := _roles(table)) and "status" in roles:
+            text = f"This table is ignored, because the file has checkboxes. To read it, use --format {NAME}."
+            is_open = any(not marks.of_status(cells[roles["status"]]) for _, cells in table.rows)
+            document.remark(table.line, text, is_warning=is_open)
 
 
 def _roles(table: Table) -> dict[str, int]:
@@ -89,15 +99,17 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
     box = _BOX.match(title) or _BOX.match(status)
     item = Item(document.place(line), title[box.end() :] if box and box.string is title else title)
     item.headings = table.section.path
-    item.key = values.get("key", "").strip("*`#. ") or references.key_of(item.title)
+    item.key = _LINK.sub(r"\1", values.get("key", "")).strip("*`#. ") or references.key_of(item.title)
     item.priority = marks.priority(values.get("priority", ""))
     if box:
         item.box = document.lines[line].index(f"[{box[1]}]") + 1
-    if (box and box[1] != " ") or marks.words(status) in ("yes", "y", "true", "100"):
+    if box and box[1] != " ":
         item.skipped = DONE
     item.skipped = (
         item.skipped or marks.of_status(status) or marks.of_text(title) or items.under_heading(item)
     )
+    if item.skipped == vocabulary.BLOCKED and marks.words(values.get("after", "")) not in _NOTHING:
+        item.skipped = None  # it waits for its dependencies
     if not marks.words(item.title):
         item.skipped = "empty"
     return item
@@ -113,7 +125,7 @@ def _link(document: Document, found: dict[Item, str]) -> None:
                 continue
             listed = list(index.listed(name)) or [named.get(marks.words(name), name)]
             for other in listed:
-                if isinstance(other, Item):
+                if isinstance(other, Item) or index.is_missing(other):
                     item.after.append(other)
                 else:
                     text = f"The dependency on '{other.strip()}' is ignored: no row has this id or title."
