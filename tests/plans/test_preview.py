@@ -58,6 +58,8 @@ def test_unreadable_plans_are_refused(tmp_path: Path) -> None:
         reading.read(tmp_path)
     with pytest.raises(InvalidRequest, match="larger than 16 MiB"):
         reading.read(Path("/dev/zero"))  # like a pipe, it has no size and does not end
+    with pytest.raises(InvalidRequest, match="more than 200,000 lines"):
+        reading.parse("a\n" * 200_001, "plan.txt")
     (path := tmp_path / "plan.md").write_bytes(PLAN.encode("cp1252"))
     with pytest.raises(InvalidRequest, match="not UTF-8 in line 1"):
         reading.read(path)

@@ -125,9 +125,10 @@ def test_requeued_and_removed_tasks_count_as_done(lists: Lists) -> None:
     assert lists.up(text) == {"queued": 1}
     lists.work()
     assert lists.up(text) == {"done": 1}
-    lists.store.enqueue(queue="q", kind="task", brief={}, delay_seconds=600)  # the newest task is always kept
+    lists.store.enqueue(queue="q", kind="task", brief={})  # the newest task and result are always kept
+    lists.work()
     lists.store.remove_expired()
-    assert lists.store.tasks("q", "done").tasks == []
+    assert [task.brief for task in lists.store.tasks("q").tasks] == [{}]
     assert lists.up(text + "- [ ] B after=a\n") == {"done": 1, "new": 1}
     assert lists.work() == ["B"]
 
@@ -140,6 +141,7 @@ def test_tasks_of_earlier_releases_do_not_run_again(lists: Lists) -> None:
     ):
         lists.store.enqueue(queue="q", kind="task", task_id=task_id, brief={"do": text})
     lists.work()
+    assert lists.up("- [ ] Login\n- [ ] Login\n") == {"done": 2}
     assert lists.up("- [ ] Login alone=port:80 effect=public\n  - [ ] Test it\n") == {"done": 2}
     assert lists.up("# A\n- [ ] Login\n  A note.\n  - [ ] Test it\n# B\n- [ ] Login\n") == {
         "done": 2,

@@ -15,7 +15,6 @@ from tessera.plans import identity, legacy_ids
 from tessera.plans.identity import Source
 from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskView
-from tessera.swarm.runners.work import RETURNED
 
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
 _OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
@@ -108,7 +107,10 @@ def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> st
 
 
 def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
-    """Match tasks of earlier releases, which made one task of all items with the same text."""
+    """Match tasks of earlier releases, which made one task of all items with the same text.
+
+    Such a task stands for the first of these items. Once it is done, it also covers the rest of that section.
+    """
     by_line = legacy_ids.items_by_line(plan.text) if missing else {}
     items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
     listed = {old.task_id for old in by_line.values()}
@@ -117,24 +119,27 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
         for task in stored.from_plans
         if identity.SOURCE not in task.brief and task.task_id not in listed
     }
-    found: dict[str, Item] = {}
+    first: dict[str, Item] = {}
+    found: dict[Item, str] = {}
     for item in missing:
         old = by_line.get(item.place.line)
         if old is None or items_per_line[item.place.line] > 1 or not _has_title(old.text, item):
             continue
         task_id = old.task_id if stored.is_taken(old.task_id) else edited.get(old.outline)
         task = stored.by_id.get(task_id or "")
-        if task_id is not None and not (task and identity.SOURCE in task.brief):
-            found.setdefault(task_id, item)
-    return {item: task_id for task_id, item in found.items()}
+        if task_id is None or (task and identity.SOURCE in task.brief):
+            continue
+        other, latest = first.setdefault(task_id, item), stored.latest(task_id)
+        if other is item or (other.headings == item.headings and (latest is None or latest.state == "done")):
+            found[item] = task_id
+    return found
 
 
 def _is_from_plan(task: TaskView) -> bool:
     """Return True for an item's first task, or for its successor once retention has removed the first."""
-    is_successor = identity.SOURCE in task.brief and task.task_id.startswith(_GENERATED_PREFIX)
-    return bool(_OWN_ID.fullmatch(task.task_id)) or (
-        is_successor and task.requeued_from is None and RETURNED not in task.brief
-    )
+    if task.task_id.startswith(_GENERATED_PREFIX):
+        return identity.SOURCE in task.brief and task.requeued_from is None
+    return bool(_OWN_ID.fullmatch(task.task_id))
 
 
 def _has_title(text: str, item: Item) -> bool:

@@ -12,6 +12,7 @@ from tessera.plans.formats import markdown, structured
 from tessera.plans.model import Plan
 
 BYTES_MAX: Final = 16 << 20  # of a file, or of a directory's files together
+LINES_MAX: Final = 200_000  # of Markdown or plain text, in which each short line can be an item
 
 
 def read(path: Path, format: str | None = None, encoding: str | None = None) -> Plan:
@@ -44,6 +45,8 @@ def parse(text: str, file: str, format: str | None = None) -> Plan:
     if plan is None:
         if format in structured.FORMATS:
             raise InvalidRequest(f"{file}: this is not in the format {format}. Omit --format to detect it")
+        if text.count("\n") > LINES_MAX:
+            raise InvalidRequest(f"{file}: the plan has more than {LINES_MAX:,} lines. Split it into several")
         plan = markdown.read(text, file, format)
     plan.text, plan.given_format = text, format
     return plan
