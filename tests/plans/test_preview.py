@@ -11,7 +11,7 @@ from click.testing import CliRunner
 import tessera
 from tessera.cli.main import main
 from tessera.core.errors import InvalidRequest
-from tessera.plans import reading, storing, tasks
+from tessera.plans import preview, reading, storing, tasks
 
 PLAN = "# Café\n\n- [x] Open\n- [ ] Menu\n  - [ ] Soup alone=path:soup\n- [ ] Sign\n"
 
@@ -51,6 +51,12 @@ def test_dry_run_needs_nothing_but_uses_a_store(tmp_path: Path, monkeypatch: pyt
 def test_encodings_and_line_ends(tmp_path: Path, encoding: str, end: str) -> None:
     (path := tmp_path / "plan.md").write_bytes(PLAN.replace("\n", end).encode(encoding))
     assert reading.read(path, encoding=None if encoding.startswith("utf") else encoding).text == PLAN
+
+
+def test_pasted_text() -> None:
+    plan = reading.parse("-\xa0[\xa0]\xa0Menu\n- [ ] Soup\n\n\x1b[32m- [ ] Sign\x1b[0m\n", "plan.md")
+    assert [item.title for item in plan.items][:2] == ["Menu", "Soup"]
+    assert any("plan.md:4: Terminal color codes" in warning for warning in preview.warnings(plan))
 
 
 def test_unreadable_plans_are_refused(tmp_path: Path) -> None:

@@ -96,6 +96,32 @@ def test_edits_reach_tasks_that_have_not_started(lists: Lists) -> None:
     assert lists.up(edited) == {"queued": 1, "done": 4}
 
 
+def test_removing_a_failed_dependency_frees_a_parked_task(lists: Lists) -> None:
+    lists.up("- [ ] A id=a\n- [ ] B after=a\n")
+    lists.work(1, ok=False)
+    lease = lists.store.claim("q", worker="w")
+    assert lease
+    lists.store.park(lease.task_id, lease.fencing_token, "It needs A.")
+    assert lists.up("- [x] A id=a\n- [ ] B after=a\n") == {"replaced": 1}
+    assert lists.work() == ["B"]
+
+
+def test_a_new_item_can_take_the_place_of_a_moved_one(lists: Lists) -> None:
+    lists.up("## API\n- [ ] Test\n## Web\n")
+    assert lists.up("## API\n## Web\n- [ ] Test\n") == {"updated": 1}
+    both = "## API\n- [ ] Test\n## Web\n- [ ] Test\n"
+    assert lists.up(both) == {"new": 1, "queued": 1}
+    assert lists.work() == ["Test", "Test"]
+    assert lists.up(both) == {"done": 2}
+
+
+def test_a_restricted_key_adds_tasks_but_does_not_edit_them(lists: Lists) -> None:
+    lists.store = lists.store.as_key(lists.store.issue_key(queues=["q"], effect_classes=["read"]).key)
+    lists.up("- [ ] A\n")
+    assert lists.up("- [ ] A\n  A note.\n- [ ] B\n") == {"queued": 1, "new": 1}
+    assert "Only an admin key can update it" in lists.warnings[0]
+
+
 def test_an_interrupted_run_is_completed(lists: Lists, monkeypatch: pytest.MonkeyPatch) -> None:
     lists.up("- [ ] A id=a\n- [ ] B id=b\n")
     edited, enqueue = "- [ ] A id=a after=c\n- [ ] B id=b after=a\n- [ ] C id=c\n", Tessera.enqueue

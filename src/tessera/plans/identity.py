@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import unicodedata
 from collections import Counter
 from functools import cache
 from pathlib import Path
@@ -70,7 +71,8 @@ def source_in(brief: object) -> Source | None:
 
 def text_digest(text: str) -> str:
     """Hash a title or heading, ignoring case, spacing, emphasis, progress marks and dependencies."""
-    return digest(*_DECORATION.sub("", _DEPENDENCIES.sub("", text.casefold())).split())
+    text = unicodedata.normalize("NFC", text).casefold()
+    return digest(*_DECORATION.sub("", _DEPENDENCIES.sub("", text)).split())
 
 
 def digest(*parts: str) -> str:

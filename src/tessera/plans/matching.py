@@ -56,11 +56,12 @@ def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
         for task in stored.from_plans
         if (source := identity.source_in(task.brief))
     }
+    recorded = {task.task_id for task in stored.from_plans if identity.SOURCE in task.brief}
     found: dict[Item, str] = {}
     for item, source in sources.items():
         if source.id in unclaimed:
             found[item] = unclaimed.pop(source.id)[1]
-        elif item.is_open and stored.is_taken(source.id):
+        elif item.is_open and source.id not in recorded and stored.is_taken(source.id):
             found[item] = source.id
     missing = {item: source for item, source in sources.items() if item.is_open and item not in found}
     found |= _moved(plan, missing, list(unclaimed.values()))

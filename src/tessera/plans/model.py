@@ -47,7 +47,7 @@ class Item:
     @property
     def label(self) -> str:
         """The item's name in messages."""
-        return self.key or repr(self.title[:60])
+        return repr(self.title[:60])
 
 
 class Remark(NamedTuple):

@@ -9,7 +9,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.text_decoding import TextReader
 from tessera.plans.formats import markdown, structured
-from tessera.plans.model import Plan
+from tessera.plans.model import Place, Plan, Remark
 
 BYTES_MAX: Final = 16 << 20  # of a file, or of a directory's files together
 LINES_MAX: Final = 200_000  # of Markdown or plain text, in which each short line can be an item
@@ -47,7 +47,13 @@ def parse(text: str, file: str, format: str | None = None) -> Plan:
             raise InvalidRequest(f"{file}: this is not in the format {format}. Omit --format to detect it")
         if text.count("\n") > LINES_MAX:
             raise InvalidRequest(f"{file}: the plan has more than {LINES_MAX:,} lines. Split it into several")
-        plan = markdown.read(text, file, format)
+        # Text from a web page has no-break spaces, after which Markdown recognizes no list item.
+        plan = markdown.read(text.replace("\xa0", " "), file, format)
+    if (position := text.find("\x1b[")) >= 0:
+        place = Place(file, text.count("\n", 0, position) + 1)
+        plan.remarks.append(
+            Remark(place, "Terminal color codes can hide items. Remove them.", is_warning=True)
+        )
     plan.text, plan.given_format = text, format
     return plan
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import unicodedata
 from collections import defaultdict
 from collections.abc import Iterator
 
@@ -64,7 +65,7 @@ class _Index:
 
 
 def _folded(text: str) -> str:
-    return " ".join(text.casefold().split()).removeprefix("#")
+    return " ".join(unicodedata.normalize("NFC", text).casefold().split()).removeprefix("#")
 
 
 def _unresolved(plan: Plan, item: Item, reference: str, found: list[Item]) -> Remark:

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import cached_property
 from typing import Final
 
 from tessera.core.errors import Forbidden, ScopeDenied
@@ -86,17 +87,10 @@ class _Changes:
         ]
 
     def write(self) -> None:
-        try:
-            self._cancel_replaced()
-            for task_id, task in self._edited.items():
-                fields = {name: task.request[name] for name in ("brief", "title", "priority")}
-                self._store.edit_tasks([task_id], **fields)
-        except (Forbidden, ScopeDenied) as error:
-            place = next(iter((self._replaced | self._edited).values())).item.place
-            raise type(error)(
-                f"{place}: the item has changed since it was stored, and this API key may not edit tasks."
-                " Use an admin key, or undo the change"
-            ) from None
+        self._cancel_replaced()
+        for task_id, task in self._edited.items():
+            fields = {name: task.request[name] for name in ("brief", "title", "priority")}
+            self._store.edit_tasks([task_id], **fields)
         needed: set[str] = set()
         for task in reversed(self._new.values()):
             if not task.is_join or task.task_id in needed:
@@ -122,6 +116,8 @@ class _Changes:
                 task.task_id = identity.ID_PREFIX + identity.digest(planned_id, str(stored_id))
             elif stored_id is not None:
                 task.task_id = stored_id
+            while status is Status.NEW and task.task_id in self._stored.by_id:  # that task's item has moved
+                task.task_id = identity.ID_PREFIX + identity.digest(task.task_id)
             if status in (Status.NEW, Status.REPLACED):
                 self._new[task.task_id] = task
         request["task_id"] = task.task_id
@@ -155,16 +151,32 @@ class _Changes:
             or (source is not None and list(source.alone) != task.item.alone)
         )
         has_new_text = source is not None and request["brief"]["do"] != old.brief.get("do")
-        if old.attempts or old.state not in _UNSTARTED or old.task_id != stored_id:
-            if has_new_rules or has_new_text:
-                _warn(task, f"has already started, so changes do not reach it. Add a note to {old.task_id}")
-        elif has_new_rules:
-            self._replaced[stored_id] = task
-            return Status.REPLACED
-        elif has_new_text or request["priority"] != old.priority:
-            self._edited[stored_id] = task
-            return Status.UPDATED
-        return Status.QUEUED
+        if not (has_new_rules or has_new_text or request["priority"] != old.priority):
+            return Status.QUEUED
+        if self._has_started(old):
+            _warn(task, f"has already started, so changes do not reach it. Add a note to {old.task_id}")
+            return Status.QUEUED
+        if not self._may_edit:
+            _warn(task, "has changed, but stays as it was stored. Only an admin key can update it")
+            return Status.QUEUED
+        (self._replaced if has_new_rules else self._edited)[old.task_id] = task
+        return Status.REPLACED if has_new_rules else Status.UPDATED
+
+    @cached_property
+    def _may_edit(self) -> bool:
+        """True if the API key may edit and cancel tasks. Like listing keys, that needs an admin."""
+        try:
+            self._store.keys_page(limit=1)
+        except (Forbidden, ScopeDenied):
+            return False
+        return True
+
+    def _has_started(self, task: TaskView) -> bool:
+        """Return True if work has begun. A task may also have been claimed only to find that it must wait."""
+        if task.state not in _UNSTARTED or task.children:
+            return True
+        was_claimed = task.attempts or task.requeued_from
+        return bool(was_claimed) and self._store.handover(task.task_id).checkpoint is not None
 
     def _fingerprint(self, task_ids: Iterable[str]) -> int:
         """Return a number that identifies the unfinished work among some tasks, however it is joined."""

@@ -82,7 +82,7 @@ def _join_request(after: list[PlannedTask]) -> dict[str, Any]:
 
 
 def _text(item: Item, file: str) -> str:
-    """Return what an agent is told: the item, where it is in the plan, and what it is a part of."""
+    """Return the text of a brief: the item, where it is in the plan, and what it is a part of."""
     origin = [f"Plan: {file} (do only this item, and do not mark it as done there)"] if file else []
     if item.headings:
         origin.append("Section: " + " > ".join(_shortened(text, _NAME_CHARS_MAX) for text in item.headings))
