@@ -52,6 +52,7 @@ COMMANDS: Final[Headings] = {
     },
     "Coding agents": {
         "init": ("workers.init", "Create `swarm.toml` to configure this repository's agents."),
+        "plan": ("workers.plan", "Have an agent study the repository and write a plan."),
         "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
         "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a live session or open a task's conversation."),

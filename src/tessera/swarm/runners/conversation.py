@@ -131,7 +131,7 @@ class Conversation:
 
         Args:
             directory: The agent's working directory.
-            tools: The command of the MCP server that provides Tessera's tools.
+            tools: The command of the MCP server that provides Tessera's tools. Empty for no tools.
             session_id: The session to resume, or None.
             session_usd: The cost of that session so far.
             usd_max: The most that the turn may cost. Claude Code enforces this itself, because it reports
@@ -141,22 +141,19 @@ class Conversation:
         given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
         options = {name: value for name, value in given.items() if value is not None}
         meta: dict[str, Any] = {"claudeCode": {"options": options}} if options else {}
-        server = McpServerStdio(
-            name=TOOL_SERVER,
-            command=tools[0],
-            args=list(tools[1:]),
-            env=[],
-        )
+        servers: list[Any] = []
+        if tools:
+            servers.append(McpServerStdio(name=TOOL_SERVER, command=tools[0], args=list(tools[1:]), env=[]))
         if session_id and (self._can_resume or self._can_load):
             resume = self._connection.resume_session if self._can_resume else self._connection.load_session
             with suppress(acp.RequestError, ConnectionError, EOFError, TimeoutError):
                 old = await asyncio.wait_for(
-                    resume(session_id=session_id, cwd=str(directory), mcp_servers=[server], **meta),
+                    resume(session_id=session_id, cwd=str(directory), mcp_servers=servers, **meta),
                     START_SECONDS,
                 )
                 await self._opened(session_id, old, session_usd)
                 return True
-        request = self._connection.new_session(cwd=str(directory), mcp_servers=[server], **meta)
+        request = self._connection.new_session(cwd=str(directory), mcp_servers=servers, **meta)
         new = await self._process.set_up(request, "start a session")
         await self._opened(new.session_id, new, 0)
         return False
@@ -175,6 +172,11 @@ class Conversation:
     def model(self) -> str | None:
         """The model in use, or None if neither the settings nor the program name one."""
         return None if self.run.model == self._program.name else self.run.model
+
+    @property
+    def message(self) -> str:
+        """The agent's latest message, as far as it has arrived."""
+        return "".join(self._chunks).strip()
 
     async def configure(self) -> None:
         """Select the model and mode. Raise `CannotStart` if the program rejects either."""
@@ -233,7 +235,7 @@ class Conversation:
             raise TurnFailed(error_text(error)) from error
         except (ConnectionError, EOFError) as error:
             raise TurnFailed(await self._process.exit_report()) from error
-        answer = "".join(self._chunks).strip()
+        answer = self.message
         if answer and self._message_id is None and self._program.labels_messages and not self._is_cancelled:
             raise TurnFailed(answer)  # a message without an id is the program's error
         await self._usage.end(end.usage)

@@ -58,7 +58,7 @@ def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live:
     if task_id := repository.worktrees.task_of(worktree):
         return store.task(task_id).state in ("done", "dead", "cancelled")
     kind, _, pid = worktree.name.partition(".")
-    if kind == "opened" and pid.isdigit():  # by `tessera open`
+    if kind in ("opened", "plan") and pid.isdigit():  # by `tessera open` or `tessera plan`
         return started(int(pid)) is None
     return worktree.name.startswith(listing.WORKTREE) and worktree.name not in live
 

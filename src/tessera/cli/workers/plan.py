@@ -1,0 +1,115 @@
+"""`tessera plan`: have an agent write a plan for `tessera up`."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from tessera.cli.common import options
+
+if TYPE_CHECKING:
+    from tessera.swarm.config import Agents, Swarm
+    from tessera.swarm.workspace.workspaces import Workspaces
+
+INTERRUPTED: Final = 130
+
+
+@click.command()
+@click.argument("goal")
+@click.option(
+    "--output",
+    "-o",
+    default="PLAN.md",
+    show_default=True,
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Where to write the plan.",
+)
+@click.option("--force", is_flag=True, help="Replace the file if it exists.")
+@click.option("--agent", metavar="PROGRAM", help="The agent program.  [default: the first in swarm.toml]")
+@click.option("--model", metavar="NAME", help="The agent's model.")
+@click.option(
+    "--task-usd", type=click.FloatRange(min=0, min_open=True), metavar="DOLLARS", help="Cost limit."
+)
+@click.option("--task-tokens", type=click.IntRange(min=1), metavar="N", help="Token limit.")
+@options.takes_url
+def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **overrides: Any) -> None:
+    """Have an agent study the repository and write a plan.
+
+    The plan is a Markdown checklist with dependencies and path locks. Edit it, then pass it to `tessera up`.
+    An invalid plan goes back to the agent at most twice. Every answer is kept in .tessera/plans.
+
+    The agent reads the target branch in a temporary worktree, and its changes are discarded. It runs in the
+    sandbox if there is one. Otherwise its requests to do anything but read are refused. The limits default
+    to the agent's task_usd and task_tokens.
+
+    \b
+    Example:
+      tessera plan "Export reports as CSV"
+      tessera up PLAN.md
+    """
+    from tessera.core.errors import InvalidRequest
+    from tessera.swarm import config
+    from tessera.swarm.git.checkout import Checkout
+    from tessera.swarm.planning import drafts
+    from tessera.swarm.planning.planner import Planner
+    from tessera.swarm.runners.choices import choices_of
+    from tessera.swarm.supervisor.progress import say
+
+    if not goal.strip() or (agent is not None and not agent.strip()):
+        raise click.UsageError("GOAL and --agent cannot be empty")
+    if os.path.lexists(output) and not force:
+        raise InvalidRequest(f"{output} already exists: choose another file with --output, or pass --force")
+    if not (output.parent.is_dir() and os.access(output.parent, os.W_OK)):
+        raise InvalidRequest(f"cannot write {output}: {output.parent} is not a writable directory")
+    checkout = Checkout(Path.cwd())
+    file = checkout.root / config.FILE
+    has_config = agent is None or file.exists()
+    swarm = config.read(file) if has_config else config.Swarm((config.Agents(program=agent),))
+    block, workspaces = _block(swarm, agent, overrides), _workspaces(checkout.root, swarm, url)
+    into = swarm.landing.into
+    commit = (into and checkout.git.resolve(f"refs/heads/{into}")) or checkout.commit_of("HEAD")
+    say(f"planning with {choices_of(block)[0]}, from the files of commit {commit[:8]}")
+    if workspaces.sandbox is not None:
+        say(f"sandbox: {workspaces.sandbox.backend.name}")
+    elif block.command is not None:
+        say("warning: without a sandbox, a plain command runs with all of your permissions")
+    draft = Planner(block, workspaces, partial(drafts.validate, swarm), say).run(goal, commit)
+    if draft is None:
+        say("interrupted: no plan was written")
+        raise click.exceptions.Exit(INTERRUPTED)
+    drafts.publish(draft, output, replace=force)
+    click.echo(drafts.tree(swarm, output))
+    command = shlex.join(["tessera", "up", str(output)])
+    click.echo(f"Wrote {output}. Review it, then run: {'' if has_config else 'tessera init && '}{command}")
+
+
+def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents:
+    """Return the agent's settings. A program that `swarm.toml` lacks gets the first block's budget."""
+    from msgspec.structs import replace
+
+    from tessera.swarm.config import Agents
+
+    first = swarm.agents[0]
+    matching = (block for block in swarm.agents if agent in (None, block.runs))
+    block = next(matching, None) or Agents(agent, task_usd=first.task_usd, task_tokens=first.task_tokens)
+    return replace(block, **{name: value for name, value in overrides.items() if value is not None})
+
+
+def _workspaces(root: Path, swarm: Swarm, store: str) -> Workspaces:
+    """Return workspaces with the swarm's sandbox and variables. Reading needs no setup command."""
+    from tessera.swarm.config import Workspace
+    from tessera.swarm.git.repository import Repository
+    from tessera.swarm.supervisor.progress import say
+    from tessera.swarm.workspace.workspaces import Workspaces
+
+    settings = Workspace(env=swarm.workspace.env, caches=swarm.workspace.caches, ports=swarm.workspace.ports)
+    workspaces = Workspaces.open(Repository(root, swarm.landing, say), settings, swarm.sandbox, say)
+    if workspaces.sandbox is not None and os.path.isfile(store):
+        workspaces.sandbox.hide(Path(os.path.realpath(store) + suffix) for suffix in ("", "-wal", "-shm"))
+    return workspaces

@@ -1,0 +1,1 @@
+"""`tessera plan`: an agent studies the repository and writes a plan."""

@@ -1,0 +1,120 @@
+"""A planning agent that implements the Agent Client Protocol (ACP)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.safe_text import shortened
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
+from tessera.swarm.runners.choices import Choice
+from tessera.swarm.runners.conversation import Conversation, TurnFailed
+from tessera.swarm.runners.opencode_usage import with_usage_plugin
+from tessera.swarm.runners.permissions import ALL, ALLOW, REFUSE, Request, Rules
+from tessera.swarm.runners.program_access import user_environment
+from tessera.swarm.runners.programs import Program, program_for
+from tessera.swarm.runners.task_costs import TaskBudget, Used
+from tessera.swarm.runners.turn_usage import TurnUsage
+from tessera.swarm.sandbox.policy import Access
+from tessera.swarm.workspace.workspaces import Workspaces
+
+PROGRESS_CHARS_MAX: Final = 100
+_CLAUDE_ASKS_FOR: Final = ("Bash", "Edit", "Write", "NotebookEdit")  # even if the user's settings allow them
+
+
+class AcpAgent:
+    """One conversation with an agent program. Outside a sandbox, it is refused everything but reading."""
+
+    def __init__(
+        self,
+        choice: Choice,
+        budget: TaskBudget,
+        workspaces: Workspaces,
+        worktree: Worktree,
+        scratch: Path,
+        say: Callable[[str], object],
+    ) -> None:
+        """Start the program, with its temporary files in `scratch`. Raise `InvalidRequest` if that fails."""
+        self._name = choice.name
+        self._budget = budget
+        self._worktree = worktree
+        self._say = say
+        self._last_line = ""
+        program, self._rules = program_for(replace(choice, mode=None), workspaces, say), Rules([ALL])
+        if workspaces.sandbox is None:
+            program, self._rules = _read_only(program), Rules(read_only=True)
+        self._usage = TurnUsage(program, lambda _: budget.question({}, self.used))
+        with_plugin = with_usage_plugin(program, scratch, user_environment(workspaces))
+        access = Access(read=(scratch,))
+        try:
+            process = AcpProcess(with_plugin, workspaces, worktree, {}, scratch / "stderr", access)
+        except CannotStart as error:
+            raise InvalidRequest(str(error)) from error
+        self._conversation = Conversation(program, process, self._decide, self._progress, self._usage)
+
+    @property
+    def answer(self) -> str:
+        """The agent's latest message."""
+        return self._conversation.message
+
+    @property
+    def used(self) -> Used:
+        """The usage of the conversation so far."""
+        return Used().plus(self._usage.run)
+
+    async def ask(self, prompt: str) -> None:
+        """Run one turn. Raise `InvalidRequest` if the program fails or stops, or the budget is spent."""
+        conversation = self._conversation
+        try:
+            if not conversation.session_id:
+                await conversation.start()
+                await conversation.open(self._worktree.path, (), None, 0, usd_max=self._budget.usd)
+                await conversation.configure()
+            self._require_budget()
+            turn = await conversation.ask(prompt)
+        except CannotStart as error:
+            raise InvalidRequest(str(error)) from error
+        except TurnFailed as error:
+            self._require_budget()
+            raise InvalidRequest(f"{self._name} failed: {error}") from error
+        if self._usage.limit is not None and self._usage.has_stopped_at_limit:
+            raise InvalidRequest(f"{self._name} has reached its usage limit: {self._usage.limit.message}")
+        if turn.stop_reason != "end_turn":
+            self._require_budget()
+            raise InvalidRequest(f"{self._name} stopped ({turn.stop_reason}): {shortened(turn.answer, 200)}")
+
+    async def close(self) -> None:
+        """Cancel the turn, and terminate the program."""
+        await self._conversation.close()
+
+    def _require_budget(self) -> None:
+        if self._budget.question({}, self.used) is not None:
+            raise InvalidRequest(
+                "the budget for one task is spent. To allow more, pass --task-usd or --task-tokens"
+            )
+
+    async def _decide(self, request: Request) -> str:
+        if await asyncio.to_thread(self._rules.allow, request, str(self._worktree.path)):
+            return ALLOW
+        self._progress(f"refused: {request.key}", None)
+        return REFUSE
+
+    def _progress(self, line: str | None, fraction: float | None) -> None:
+        if line and line != self._last_line:
+            self._last_line = line
+            self._say(f"  {shortened(line.replace(f'{self._worktree.path}/', ''), PROGRESS_CHARS_MAX)}")
+
+
+def _read_only(program: Program) -> Program:
+    """Make a program ask before it changes anything, even in its worktree."""
+    if program.name == "codex":
+        return replace(program, mode="read-only")
+    if program.name == "claude":
+        return replace(program, settings={"permissions": {"ask": list(_CLAUDE_ASKS_FOR)}})
+    return program

@@ -1,0 +1,38 @@
+"""Validate an agent's plan as `tessera up` would, and copy it to the user's file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tessera.core.atomic_write import atomic_write
+from tessera.core.errors import InvalidRequest
+from tessera.plans import preview, reading, tasks
+from tessera.swarm.config import Swarm
+from tessera.swarm.supervisor import validation
+
+
+def validate(swarm: Swarm, draft: Path, allow_warnings: bool) -> None:
+    """Raise `InvalidRequest` if a plan has no checklist, cannot be run, or may be misread."""
+    plan = reading.read(draft)
+    if not any(item.is_open and item.box is not None for item in plan.items):
+        raise InvalidRequest(f"{draft}:1: there is no open task. Start each task with `- [ ]`")
+    planned = tasks.of(plan, swarm.queues[0])
+    validation.require_agents_for(planned, swarm)
+    if not allow_warnings and (warnings := preview.warnings(plan)):
+        raise InvalidRequest("\n".join(warnings))
+
+
+def publish(draft: Path, output: Path, *, replace: bool) -> None:
+    """Copy a draft. Raise `InvalidRequest` if that fails, or if `output` exists and `replace` is false."""
+    content = draft.read_bytes()
+    try:
+        with atomic_write(output.resolve(), mode=0o666) if replace else output.open("xb") as file:
+            file.write(content)
+    except OSError as error:
+        raise InvalidRequest(f"cannot write {output}: {error.strerror}. The plan is in {draft}") from None
+
+
+def tree(swarm: Swarm, file: Path) -> str:
+    """Return the tasks of a plan as `tessera up --dry-run` shows them."""
+    plan = reading.read(file)
+    return preview.tree(plan, tasks.of(plan, swarm.queues[0]))

@@ -1,0 +1,146 @@
+"""Ask an agent for a plan in a throwaway worktree, until the plan is valid."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import signal
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.safe_text import visible
+from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.swarm.config import Agents
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import PLAN_WORKTREE
+from tessera.swarm.planning import prompt
+from tessera.swarm.planning.agent import Agent, CommandAgent
+from tessera.swarm.runners.choices import choices_of
+from tessera.swarm.runners.handler import SCRATCH_PREFIX
+from tessera.swarm.runners.task_costs import TaskBudget
+from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.wake.processes import started
+
+ROUNDS_MAX: Final = 3  # answers, including the first
+_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+@dataclass(frozen=True)
+class Planner:
+    """Runs one planning agent.
+
+    Attributes:
+        block: The agent's settings.
+        workspaces: Launches the agent.
+        validate: Gets a plan's file, and True in the last round. Raises `InvalidRequest` to reject it.
+        say: Receives messages for the user.
+    """
+
+    block: Agents
+    workspaces: Workspaces
+    validate: Callable[[Path, bool], object]
+    say: Callable[[str], object]
+
+    def run(self, goal: str, commit: str) -> Path | None:
+        """Return the file with a valid plan for a goal, or None if a signal has interrupted the agent.
+
+        Every answer is saved in `.tessera/plans` as soon as it arrives, even an incomplete one.
+        Raise `InvalidRequest` if the agent fails, or has no valid plan after `ROUNDS_MAX` answers.
+        """
+        try:
+            return asyncio.run(self._run(goal, commit))
+        except asyncio.CancelledError:
+            return None
+
+    async def _run(self, goal: str, commit: str) -> Path:
+        task = asyncio.current_task()
+        assert task is not None
+        for number in _SIGNALS:  # a second signal must not interrupt the cleanup
+            asyncio.get_running_loop().add_signal_handler(number, lambda: task.cancelling() or task.cancel())
+        with self._worktree(commit) as worktree, TemporaryDirectory(SCRATCH_PREFIX) as scratch:
+            agent = self._agent(worktree, scratch)
+            try:
+                return await self._converse(agent, goal)
+            finally:
+                closing = asyncio.ensure_future(agent.close())
+                while not closing.done():
+                    with suppress(asyncio.CancelledError):  # the outcome is already decided
+                        await asyncio.shield(closing)
+                if agent.used.usd or agent.used.tokens:
+                    dollars = f"${agent.used.usd:,.2f}, " if agent.used.usd else ""
+                    self.say(f"cost: {dollars}{agent.used.tokens:,} tokens")
+
+    async def _converse(self, agent: Agent, goal: str) -> Path:
+        request, rounds, saved = prompt.first(goal), 0, ""
+        while True:
+            rounds += 1
+            try:
+                await agent.ask(request)
+            except BaseException:
+                if agent.answer not in ("", saved):
+                    self.say(f"the unfinished answer is in {self._save(agent.answer)}")
+                raise
+            saved, draft = agent.answer, self._save(agent.answer)
+            try:
+                self.validate(draft, rounds == ROUNDS_MAX)
+            except InvalidRequest as error:
+                if rounds == ROUNDS_MAX:
+                    raise InvalidRequest(
+                        f"the plan is still invalid after {rounds} answers: {error}\n"
+                        f"All answers are in {draft.parent}. Fix one by hand, and check it with:"
+                        f" tessera up {shlex.quote(str(draft))} --dry-run"
+                    ) from None
+                self.say(f"answer {rounds} of at most {ROUNDS_MAX} is invalid: {visible(str(error))}")
+                request = prompt.correction(str(error).replace(f"{draft}:", "line "))
+            else:
+                return draft
+
+    def _save(self, answer: str) -> Path:
+        """Write the plan in an answer to a new file, and return its path from the current directory."""
+        directory = self.workspaces.repository.checkout.control_path("plans")
+        directory.mkdir(exist_ok=True)
+        descriptor, name = tempfile.mkstemp(".md", "draft-", directory)
+        with open(descriptor, "wb") as file:
+            file.write(prompt.plan_in(answer).encode(errors="replace"))
+        return Path(os.path.relpath(name))
+
+    def _agent(self, worktree: Worktree, scratch: Path) -> Agent:
+        choice = choices_of(self.block)[0]
+        if self.block.program is None:
+            return CommandAgent(choice, self.workspaces, worktree)
+        from tessera.swarm.planning.acp_agent import AcpAgent  # deferred: its SDK takes a second to load
+
+        budget = TaskBudget(self.block.task_usd, self.block.task_tokens)
+        return AcpAgent(choice, budget, self.workspaces, worktree, scratch, self.say)
+
+    @contextmanager
+    def _worktree(self, commit: str) -> Iterator[Worktree]:
+        """Yield a new worktree, and discard it afterwards. First discard those of killed planners."""
+        repository = self.workspaces.repository
+        for old in repository.worktrees.all():
+            pid = old.name.removeprefix(PLAN_WORKTREE)
+            if old.name.startswith(PLAN_WORKTREE) and (int(pid) == os.getpid() or started(int(pid)) is None):
+                self._discard(old)
+        try:
+            repository.clone.import_commit(commit)
+            worktree = repository.worktrees.add(f"{PLAN_WORKTREE}{os.getpid()}", commit)
+        except (GitError, OSError) as error:
+            raise InvalidRequest(repository.explain_worktree_error(error)) from error
+        try:
+            self.workspaces.prepare(worktree)
+            yield worktree
+        except SetupFailed as error:
+            raise InvalidRequest(str(error)) from error
+        finally:
+            self._discard(worktree)
+
+    def _discard(self, worktree: Worktree) -> None:
+        self.workspaces.release(worktree)
+        self.workspaces.repository.worktrees.discard(worktree)
