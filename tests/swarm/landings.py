@@ -21,7 +21,12 @@ QUEUE = "fixes"
 LANDINGS = "fixes.landing"
 
 
-def finish(project: Project, branches: Mapping[str, Mapping[str, str]], base: str = "main") -> None:
+def finish(
+    project: Project,
+    branches: Mapping[str, Mapping[str, str]],
+    base: str = "main",
+    briefs: Mapping[str, Any] | None = None,
+) -> None:
     """Complete one task per branch, as a worker would. `branches` maps task ids to their files."""
     base, stream = project.git("rev-parse", base), ""
     for name, files in branches.items():
@@ -34,7 +39,8 @@ def finish(project: Project, branches: Mapping[str, Mapping[str, str]], base: st
     store = project.store
     store.define_queue(LANDINGS)
     for (name, files), commit in zip(branches.items(), commits, strict=True):
-        store.enqueue(queue=QUEUE, kind="code", brief={}, task_id=name, title=f"Do {name}", priority=1)
+        brief = briefs[name] if briefs else {}
+        store.enqueue(queue=QUEUE, kind="code", brief=brief, task_id=name, title=f"Do {name}", priority=1)
         lease = store.claim(QUEUE, "agent")
         assert lease.task_id == name
         store.enqueue(

@@ -38,14 +38,14 @@ class Source(Struct, frozen=True, omit_defaults=True):
     encoding: str | None = None
 
 
-def sources_of(plan: Plan) -> dict[Item, Source]:
-    """Return the source of each item, including finished ones."""
+def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
+    """Return the source of each item, including finished ones. `known_file` is their `Source.file`."""
     name_of, digest_of = cache(_name_of), cache(text_digest)
     sources: dict[Item, Source] = {}
     seen: Counter[str] = Counter()
     paths: dict[Item | None, str] = {None: ""}
     for item in plan.items:
-        file, title = name_of(item.place.file), text_digest(_without_key(item))
+        file, title = known_file or name_of(item.place.file), text_digest(_without_key(item))
         headings = [digest_of(heading) for heading in item.headings]
         section, heading = digest(*headings), "".join(headings[-1:])
         paths[item] = digest(paths[item.parent], title)

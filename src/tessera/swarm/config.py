@@ -150,6 +150,7 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
     sign: bool | None = None  # None follows `commit.gpgsign`, and only warns if signing fails
     hooks: bool | None = None  # None runs commit hooks, and only warns if one cannot start
     max_file_mb: PositiveFloat = 25
+    tick: bool = False  # tick a landed task's box in its Markdown plan
 
     def __post_init__(self) -> None:
         if self.force and self.push is None:

@@ -29,6 +29,7 @@ from tessera.swarm.landing.history import History
 from tessera.swarm.landing.outcomes import Landed, NeedsChanges, Outcome, Postponed
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
+from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
 from tessera.worker import Failed, Stopped
 
@@ -76,6 +77,7 @@ class MergeQueue:
         self._checker = checker
         self._destination = destination
         self._history = History(repository, say)
+        self._ticks = Ticks(repository, self._history, say)
         self._turns = turns
         self._say = say
         self._runtime = runtime
@@ -85,6 +87,7 @@ class MergeQueue:
         self._alone: set[str] = set()  # branches' commits, one of which got its whole batch rejected
         self._broken: _BrokenTarget | None = None
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
+        self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
         self._passed: set[str] = set()  # commits that have passed the check since the target last moved
 
     def land(self, candidate: Candidate) -> Outcome:
@@ -150,9 +153,14 @@ class MergeQueue:
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
         """Conclude the branches that landed before a crash, or as part of another branch."""
         git, landed = self._repository.clone.git, {}
+        self._unticked.clear()
         for candidate in group:
             work = candidate.work
-            if base.tip and (commit := provenance.landed_as(git, work.commit, base.tip, *work.bases)):
+            commit = base.tip and provenance.landed_as(git, work.commit, base.tip, *work.bases)
+            commit = base.commit if candidate.is_unchanged else commit
+            if commit and self._ticks.is_missing(base.commit, candidate):
+                self._unticked.add(candidate)
+            elif commit:
                 landed[candidate] = commit
         if landed:
             self._destination.sync_checkout()
@@ -178,8 +186,9 @@ class MergeQueue:
             for candidate in group:
                 candidate.context.progress("merging")
                 try:
-                    added = self._add(worktree, base, tip, candidate)
+                    added = tip if candidate in self._unticked else self._add(worktree, base, tip, candidate)
                     if isinstance(added, str):
+                        added = self._ticks.add(tip, added, candidate)
                         self._destination.require_clear(tip, added)
                         batch.tips[candidate] = tip = added
                     elif not (isinstance(added, NeedsChanges) and batch.tips):
@@ -218,6 +227,9 @@ class MergeQueue:
         elif len(group) > 1:
             self._say(f"the check fails on {len(group)} branches together: bisecting")
             self._suspects = group
+        elif group[0] in self._unticked:  # its agent could do nothing about that
+            self._suspects = []
+            self._ticks.give_up(group[0])
         else:
             self._suspects = []
             self._blame(group[0], failure, batch.base)
@@ -292,6 +304,7 @@ class MergeQueue:
         for candidate, commit in landed.items():
             work, git = candidate.work, self._repository.clone.git
             file_count = len(git.changed_files(before, commit)) if before and work.includes else None
+            self._ticks.update_file(commit, candidate)
             self._decide([candidate], Landed(commit, target, work.branch, pushed_to, file_count))
             before = before and commit
 

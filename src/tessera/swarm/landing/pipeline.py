@@ -42,6 +42,11 @@ class Candidate:
     context: Context  # of the landing task
 
     @property
+    def is_unchanged(self) -> bool:
+        """True if the task has changed nothing, so that only its box is left to tick."""
+        return tasks.UNCHANGED in self.context.lease.brief
+
+    @property
     def times_sent_back(self) -> int:
         """How often the work has already been sent back to its agent."""
         returned = split_brief(self.task.brief)[1]
@@ -90,7 +95,7 @@ class Pipeline:
             return msgspec.to_builtins(SentBack(again.task_id, returned.branch, returned.why))
         context.shows_life(lambda: True)  # every step has its own time limit
         try:
-            for stage in self._stages:
+            for stage in () if candidate.is_unchanged else self._stages:
                 if (outcome := stage(candidate)) is not None:
                     return self._conclude(candidate, outcome)
             return self._conclude(candidate, self._target.land(candidate))
@@ -112,7 +117,7 @@ class Pipeline:
                 return Park(question[:QUESTION_CHARS_MAX], input_schema=ANSWER_SCHEMA)
             case NeedsChanges(why):
                 return msgspec.to_builtins(self._send_back(candidate, why))
-            case Landed():
+            case Landed() if not candidate.is_unchanged:
                 lineage = tasks.lineage_of(candidate.context.store, candidate.task)
                 task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
                 self._clean_up(candidate, outcome, task_ids)
@@ -166,7 +171,7 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
     output = next((done.output for done in lease.dependencies if done.task_id == task.task_id), None)
     if output is None:  # an earlier release requeued landings without their dependency
         output = stored_output(store, task.task_id)
-    work = work_in(output)
+    work = work_in({"commit": lease.brief[tasks.UNCHANGED]} if tasks.UNCHANGED in lease.brief else output)
     if work is None or not isinstance(output, dict):
         raise Failed(
             f"nothing to merge: {task.task_id} is {task.state}, and none of its results names a commit"

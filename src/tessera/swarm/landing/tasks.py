@@ -25,9 +25,10 @@ from tessera.worker import Context
 
 KIND: Final = "land"
 TITLE_PREFIX: Final = "Land: "
+UNCHANGED: Final = "unchanged"  # a key in the brief of a landing that has no work
 QUEUE_SUFFIX: Final = ".landing"
 TASK_ID_CHARS_MAX: Final = 128
-_PREFIXES: Final = re.compile(r"^(land:)?(again\d+:)?")
+_PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
 
 
 def queue_for(queue: str) -> str:
@@ -52,6 +53,18 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
         kind=KIND,
         brief={"task": task_id, "alone": list(locks)},
         task_id=landing_id(task_id),
+        depends_on=[task_id],
+        title=f"{TITLE_PREFIX}{title}"[:TITLE_CHARS_MAX],
+    )
+
+
+def enqueue_tick(store: Tessera, queue: str, task_id: str, title: str, base: str) -> None:
+    """Enqueue a landing that only ticks the box of a task that has changed nothing since `base`."""
+    store.enqueue(
+        queue=queue_for(queue),
+        kind=KIND,
+        brief={"task": task_id, UNCHANGED: base},
+        task_id=_derived_id("tick", task_id),
         depends_on=[task_id],
         title=f"{TITLE_PREFIX}{title}"[:TITLE_CHARS_MAX],
     )

@@ -10,6 +10,7 @@ import msgspec
 
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.safe_text import visible
+from tessera.plans.identity import source_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git.command import GitError
@@ -91,7 +92,10 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     """Return the output for a finished checkpoint. With `lands`, first enqueue the branch's landing."""
     assert saved.finished is not None
     store, lease, place, finished = context.store, context.lease, saved.worktree, saved.finished
+    title = title_of(context.handover.title, lease.brief) or lease.task_id
     if finished.commit == place.base:
+        if lands and repository.landing.tick and source_in(lease.brief):
+            landing_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
         return {"answer": finished.answer, "branch": None}
     git = repository.clone.git
     includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
@@ -99,7 +103,6 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
         place.branch, finished.commit, place.base, tuple(saved.other_bases), includes, finished.message
     )
     if lands:
-        title = title_of(context.handover.title, lease.brief) or lease.task_id
         locks = commit_check.alone_of(store, lease.task_id)
         landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
     return output_for(git, work, finished.answer)

@@ -1,0 +1,109 @@
+"""Tick an item's box in a Markdown plan. Only the byte inside the box changes."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.text_decoding import decoded, encoded_like
+from tessera.plans import identity, reading
+from tessera.plans.identity import Source
+from tessera.plans.model import Item, Plan
+
+_LINE_END: Final = re.compile(r"\r\n?|\n")
+_BOX: Final = re.compile(r"\[[ -~]\]")
+
+IsTask = Callable[[str], bool]  # returns True if the store has a task with this id
+
+
+def ticked(content: bytes, source: Source, is_task: IsTask) -> bytes:
+    """Return a plan in which an item is ticked, and so is each group around it that has no open part left.
+
+    An item that has no box, or is already marked, stays as it is.
+    Raise `InvalidRequest` if the plan cannot be read, or no longer has the item.
+    """
+    if len(content) > reading.BYTES_MAX:
+        raise InvalidRequest(f"{source.file} is larger than {reading.BYTES_MAX >> 20} MiB")
+    text = reading.decode(content, source.file, source.encoding)
+    if not _BOX.search(text):
+        return content
+    plan = reading.parse(text, source.file, source.format)
+    text, encode = _exact_text(content, source)
+    starts = [0, *(end.end() for end in _LINE_END.finditer(text))]
+    for item in _finished_with(plan, _find(plan, source, is_task)):
+        if item.box is not None and _BOX.match(text, (at := starts[item.place.line - 1] + item.box) - 1):
+            text = f"{text[:at]}x{text[at + 1 :]}"
+    return encode(text)
+
+
+def tick_file(path: Path, source: Source, is_task: IsTask) -> None:
+    """Apply `ticked` to a file.
+
+    Single bytes are overwritten, so a crash cannot truncate the file, and its links and owner are kept.
+    Raise `InvalidRequest` like `ticked`, and if the file is missing or another program is changing it.
+    """
+    if not path.is_file():
+        raise InvalidRequest(f"{source.file} no longer exists")
+    before = _content(path)
+    after = ticked(before, source, is_task)
+    changes = [at for at, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
+    if changes:
+        with path.open("r+b", buffering=0) as file:
+            if file.read(len(before) + 1) != before:
+                raise InvalidRequest(f"{source.file} was being saved at the same moment")
+            for at in changes:
+                file.seek(at)
+                file.write(after[at : at + 1])
+
+
+def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], bytes]]:
+    """Return a file's text with its original line ends, and the function that restores its bytes."""
+    encoding = source.encoding
+    with suppress(ValueError):
+        if encoding is None or encoding.lower().startswith("utf"):
+            text, encode = decoded(content), partial(encoded_like, before=content)
+        else:
+            text, encode = content.decode(encoding), partial(str.encode, encoding=encoding)
+        if encode(text) == content:
+            return text, encode
+    raise InvalidRequest(f"{source.file} cannot be saved unchanged in its encoding. Save it as UTF-8")
+
+
+def _content(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(reading.BYTES_MAX + 1)
+
+
+def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
+    """Return the item with a source's identity, or else the only one with its title that is no other task."""
+    same_title = {
+        item: other
+        for item, other in identity.sources_of(plan, source.file).items()
+        if other.title == source.title
+    }
+    found = [item for item, other in same_title.items() if other.id == source.id]
+    found = found or [item for item, other in same_title.items() if not is_task(other.id)]
+    if len(found) != 1:
+        raise InvalidRequest(f"the item was reworded or removed in {source.file}. Tick it by hand")
+    return found[0]
+
+
+def _finished_with(plan: Plan, item: Item) -> list[Item]:
+    """Return an open item, and the groups whose last open part it is."""
+    if item.skipped is not None:
+        return []
+    open_parts: dict[Item | None, int] = defaultdict(int)
+    for other in reversed(plan.items):
+        if other is not item and (other.is_open or open_parts[other]):
+            open_parts[other.parent] += 1
+    finished, parent = [item], item.parent
+    while parent is not None and parent.is_group and parent.skipped is None and not open_parts[parent]:
+        finished.append(parent)
+        parent = parent.parent
+    return finished

@@ -1,0 +1,147 @@
+"""Tick the box of a landed task in the Markdown plan from which it came.
+
+If the target branch has the file, the tick is added to the commit that lands the task, after the merge and
+before the check. Ticks therefore never conflict with one another. If the target lacks the file, or the user
+is editing it, a commit would be impossible or in the user's way, so the file itself is ticked after the
+landing. Both steps can be repeated after a crash. A file that cannot be ticked never stops a landing.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Final
+from weakref import WeakSet
+
+from tessera.core.errors import InvalidRequest, NotFound, TesseraError
+from tessera.plans import ticking
+from tessera.plans.identity import Source, source_in
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.history import History
+from tessera.swarm.landing.pipeline import Candidate
+
+COMMITS_KEPT_MAX: Final = 1_000
+_REGULAR_FILES: Final = ("100644", "100755")
+
+
+class Ticks:
+    """Applies the `tick` setting of `[landing]`. Without it, the methods change nothing."""
+
+    def __init__(self, repository: Repository, history: History, say: Callable[[str], object]) -> None:
+        self._repository = repository
+        self._git = repository.clone.git
+        self._history = history
+        self._say = say
+        self._given_up: WeakSet[Candidate] = WeakSet()
+        self._commits: dict[tuple[str, str], str] = {}  # reused, so that a passed check is not repeated
+
+    def is_missing(self, tip: str, candidate: Candidate) -> bool:
+        """Return True if a commit on top of `tip` should tick the task's box."""
+        return candidate not in self._given_up and self._ticked_tree(tip, candidate) is not None
+
+    def give_up(self, candidate: Candidate) -> None:
+        """Leave a box open, because the commit that only ticks it has failed the check."""
+        self._given_up.add(candidate)
+        self._warn(candidate, "the check fails")
+
+    def add(self, before: str, after: str, candidate: Candidate) -> str:
+        """Return a replacement for the commit `after`, which adds a task's work to `before`, with the tick.
+
+        If the work was already in `before`, the tick gets a commit of its own.
+        """
+        tree = self._ticked_tree(after, candidate)
+        if tree is None:
+            return after
+        if len(self._commits) > COMMITS_KEPT_MAX:
+            self._commits.clear()
+        if (after, tree) not in self._commits:
+            self._commits[after, tree] = (
+                self._history.commit(tree, [after], f"Mark as done: {candidate.title}\n")
+                if after == before
+                else self._amend(after, tree)
+            )
+        return self._commits[after, tree]
+
+    def update_file(self, landed: str, candidate: Candidate) -> None:
+        """Tick the user's file, unless commits keep it up to date. `landed` is a commit with the work."""
+        if (source := self._source(candidate)) is None:
+            return
+        try:
+            file = self._file(source)
+            if self._entry(landed, file) is None or self._is_being_edited(file):
+                ticking.tick_file(file, source, partial(_is_task, candidate))
+        except (InvalidRequest, GitError, OSError) as error:
+            self._warn(candidate, error)
+
+    def _ticked_tree(self, commit: str, candidate: Candidate) -> str | None:
+        """Return a commit's tree with the task's box ticked, or None if no commit should tick it."""
+        if (source := self._source(candidate)) is None:
+            return None
+        file = self._file(source)
+        if (entry := self._entry(commit, file)) is None or self._is_being_edited(file):
+            return None
+        mode, blob, name = entry
+        content = self._git.run("cat-file", "blob", blob)
+        try:
+            ticked = ticking.ticked(content, source, partial(_is_task, candidate))
+        except InvalidRequest as error:
+            self._warn(candidate, error)
+            return None
+        if ticked == content:
+            return None
+        blob = self._git.text("hash-object", "-w", "--no-filters", "--stdin", stdin=ticked)
+        with tempfile.TemporaryDirectory() as directory:
+            env = {"GIT_INDEX_FILE": os.path.join(directory, "index")}
+            self._git.run("read-tree", commit, env=env)
+            self._git.run("update-index", "--cacheinfo", mode, blob, name, env=env)
+            return self._git.text("write-tree", env=env)
+
+    def _amend(self, commit: str, tree: str) -> str:
+        log = ("log", "-z", "--max-count=1", "--date=raw", "--format=%P%x00%an%x00%ae%x00%ad%x00%B")
+        parents, name, email, date, message = self._git.fields(*log, commit, "--")
+        author = {"GIT_AUTHOR_NAME": name, "GIT_AUTHOR_EMAIL": email, "GIT_AUTHOR_DATE": date}
+        return self._history.commit(tree, parents.split(), message, env=author)
+
+    def _source(self, candidate: Candidate) -> Source | None:
+        source = source_in(candidate.task.brief) if self._repository.landing.tick else None
+        return source if source is not None and source.file else None
+
+    def _file(self, source: Source) -> Path:
+        return Path(os.path.realpath(self._repository.root / source.file))
+
+    def _entry(self, commit: str, file: Path) -> tuple[str, str, str] | None:
+        """Return the mode, blob and name that a file has in a commit, or None if it is not there."""
+        if not file.is_relative_to(self._repository.root):
+            return None
+        name = str(file.relative_to(self._repository.root))
+        fields = self._git.text("--literal-pathspecs", "ls-tree", commit, "--", name).split()
+        return (fields[0], fields[2], name) if fields and fields[0] in _REGULAR_FILES else None
+
+    def _is_being_edited(self, file: Path) -> bool:
+        """Return True if the target is checked out, and its copy of a file may have uncommitted changes."""
+        checkout = self._repository.checkout
+        directory = checkout.checked_out_in(self._repository.target)
+        if directory is None or not directory.is_dir():
+            return False
+        git, name = checkout.git_in(directory), str(file.relative_to(checkout.root))
+        options = ("--no-optional-locks", "--literal-pathspecs")
+        if git.run(*options, "status", "--porcelain", "--untracked-files=no", "--", name):
+            return True
+        is_overlooked = git.text(*options, "ls-files", "-v", "--", name).startswith(("h", "s", "S"))
+        return is_overlooked and (directory / name).exists()
+
+    def _warn(self, candidate: Candidate, error: object) -> None:
+        self._say(f"warning: could not tick the box of '{candidate.title}': {error}")
+
+
+def _is_task(candidate: Candidate, task_id: str) -> bool:
+    """Return True unless the store is certain that it has no task with this id."""
+    try:
+        candidate.context.store.task(task_id)
+    except TesseraError as error:
+        return not isinstance(error, NotFound)
+    return True
