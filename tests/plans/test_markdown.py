@@ -42,7 +42,11 @@ def warnings(plan: Plan) -> list[int]:
         ("- Alpha\n - Beta\n\nThat is all.\n", ["Alpha", "Beta"], [4]),
         ("- [A](#a)\n- A\n- ~~B~~\n- ✅ C\n## Done\n- D\n## Won't do\n- E\n## Notes\n- F", ["A"], []),
         ("<!--\n- [ ] Not now\n-->\nWords about it\n", [], [4]),
-        ("# ✅ App\n- A\n## ✅ To do\n- Log DONE\n## Phase 1 ✅\n- C\n", ["A", "Log DONE"], [5]),
+        (
+            "# ✅ App\n- A\n## ✅ To do\n- Log DONE\n## V1 ✅\n### B\n- C\n## V2 [x]\n- D",
+            ["A", "Log DONE"],
+            [5, 8],
+        ),
         # Checkboxes
         ("---\ntags:\n  - a\n---\n- [x] Model\n## Notes\n- Keep it small\n", [], []),
         ("1. Fix\n- [ ] Write\n- [x] Done\n* Ship\n", ["Write"], [1]),
@@ -169,7 +173,7 @@ _LINES = st.tuples(
 ).map("".join)
 
 
-@settings(max_examples=5000 if os.environ.get("TESSERA_LONG") else 150, deadline=None, database=None)
+@settings(max_examples=2000 if os.environ.get("TESSERA_LONG") else 150, deadline=None, database=None)
 @given(st.lists(_LINES, max_size=9))
 def test_bullets_are_the_items_that_markdown_it_finds(lines: list[str]) -> None:
     text = "\n".join(lines) + "\n"

@@ -139,7 +139,7 @@ Some prose.
 | [F-1](a.md) | Import | ✅ Shipped in 1.2 | | |
 | `F-2` | Scale alone=path:src | To do | F-1 | Low |
 | F-3 | Print | Blocked | Scale, F-4 | |
-| F-4 | Share | Simmering | - | High |
+| F-4 | Share | Simmering | - | 1 |
 | F-5 | Fax | Won't do | | |
 | F-6 | Mail | Not done | the vendor | |
 """

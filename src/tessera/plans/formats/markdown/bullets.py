@@ -50,13 +50,15 @@ def _skip_ticked_sections(document: Document, found: dict[Entry, Item]) -> None:
     """Skip the items below a heading such as "Phase 1 ✅". In the file's title, a tick is decoration."""
     reported: set[Section] = set()
     for entry, item in found.items():
-        title = entry.section.title if entry.section.level > 1 else ""
-        if not item.skipped and (reason := marks.of_text(title)) and marks.of_status(title):
-            item.skipped = reason
-            if entry.section not in reported:
-                reported.add(entry.section)
-                text = f"This heading is marked as {reason}, so its items are skipped."
-                document.remark(entry.section.line, text, is_warning=True)
+        section = entry.section
+        while section.parent and section.level > 1 and not item.skipped:
+            if marks.of_status(section.title):
+                item.skipped = marks.of_text(section.title)
+            if item.skipped and section not in reported:
+                reported.add(section)
+                text = f"This heading is marked as {item.skipped}, so its items are skipped."
+                document.remark(section.line, text, is_warning=True)
+            section = section.parent
 
 
 def _is_note(item: Item) -> bool:

@@ -1,4 +1,4 @@
-"""The ways in which people mark work as finished or dropped."""
+"""Recognize the checkboxes, tags, headings and statuses that mark work as finished or dropped."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ _DONE_HEADING: Final = re.compile(rf"(?:\d+ )*(?:recently |already |what s )?(?:
 _DROPPED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:{_ABANDONED}){_SUFFIX}")
 _REMARK: Final = re.compile(r"[(:;,.\u2013\u2014]| - | (?:in|on|to|by) ")  # starts a note after a status
 _DONE_TAG: Final = re.compile(
-    rf"^(?:\*\*)?(?:[{_TICKS}]|:white_check_mark:|:heavy_check_mark:|DONE\b|(?i:done:|[(\[]done[)\]]))|"
-    rf"(?:[{_TICKS}]\ufe0f?|[-:*\u2013\u2014] ?DONE|(?i:[(\[](?:done|completed)[)\]]))(?:\*\*)?$"
+    rf"^(?:\*\*)?(?:[{_TICKS}]|:white_check_mark:|:heavy_check_mark:|DONE\b|"
+    r"(?i:done:|\[x\] |[(\[]done[)\]]))|"
+    rf"(?:[{_TICKS}]\ufe0f?|[-:*\u2013\u2014] ?DONE|(?i:[(\[](?:done|completed)[)\]]| \[x\]))(?:\*\*)?$"
 )
 _STRUCK: Final = re.compile(r"(?:\*\*)?(?:T?[\d.]++ )?~~[^~]++~~(?:\*\*)?\s*+(?:$|[^\w\s`]|[A-Z]{4})")
 _ASIDE: Final = re.compile(r"\([^()]*\)")
@@ -79,7 +80,7 @@ def priority(text: str) -> int:
 def _state(status: str) -> str | None:
     if status.strip(" -\u2013\u2014") in ("", "[ ]", "⬜", "☐", "🔲") or words(status) == "no":
         return vocabulary.OPEN
-    if words(status) in ("x", "y", "yes", "true", "100"):
+    if words(status) in ("x", "y", "yes", "true", "100", "verified"):
         return DONE
     state = vocabulary.state_of(status) or vocabulary.state_of(_REMARK.split(status, 1)[0])
     return state or of_heading(status) or of_text(status)

@@ -100,7 +100,8 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
     item = Item(document.place(line), title[box.end() :] if box and box.string is title else title)
     item.headings = table.section.path
     item.key = _LINK.sub(r"\1", values.get("key", "")).strip("*`#. ") or references.key_of(item.title)
-    item.priority = marks.priority(values.get("priority", ""))
+    priority = values.get("priority", "")
+    item.priority = 2 - int(priority) if re.fullmatch("[0-9]{1,3}", priority) else marks.priority(priority)
     if box:
         item.box = document.lines[line].index(f"[{box[1]}]") + 1
     if box and box[1] != " ":
