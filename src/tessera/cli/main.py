@@ -32,7 +32,7 @@ COMMANDS: Final[Headings] = {
     },
     "Tasks": {
         "enqueue": ("tasks.commands", "Add a task, given its type and its input."),
-        "enqueue-batch": ("tasks.batches", "Add tasks from JSON or CSV files."),
+        "enqueue-batch": ("tasks.batches", "Add tasks from JSON, CSV or a plan."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),

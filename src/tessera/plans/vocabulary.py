@@ -35,6 +35,9 @@ _STATE_WORDS: Final = {
     IN_REVIEW: "review, in review, code review, in code review, under review, needs review, ready for review",
 }
 _STATES: Final = {word: state for state, words in _STATE_WORDS.items() for word in words.split(", ")}
+_QUALIFIERS: Final = frozenset(
+    {"not", "be", "get", "almost", "nearly", "partly", "partially", "half", "nicht"}
+)
 _PRIORITY_WORDS: Final = {
     3: "blocker",
     2: "highest, urgent, critical, very high, p0",
@@ -49,6 +52,16 @@ _PRIORITIES: Final = {word: value for value, words in _PRIORITY_WORDS.items() fo
 def state_of(name: str) -> str | None:
     """Return `OPEN`, or the reason why an item in this state is skipped. Return None if it is unknown."""
     return _STATES.get(_words(name))
+
+
+def likely_state_of(name: str) -> str | None:
+    """Guess whether a longer name, such as "Done in May" or "Sprint 3 - Shipped", means done or dropped."""
+    words = _words(name).split()
+    if not words or not _QUALIFIERS.isdisjoint(words):
+        return None
+    return next(
+        (state for state in map(_STATES.get, (words[0], words[-1])) if state in (DONE, DROPPED)), None
+    )
 
 
 def priority_of(name: str) -> int | None:

@@ -6,7 +6,8 @@ import codecs
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
@@ -14,7 +15,8 @@ from tessera import models
 from tessera.cli.common import options
 from tessera.cli.common.byte_streams import size_of
 from tessera.cli.maintenance.commands import progress
-from tessera.cli.tasks.enqueue_files import Mark, Sender, encode_all, store_all
+from tessera.cli.tasks import plan_files
+from tessera.cli.tasks.enqueue_files import Mark, Sender, describe, encode_all, store_all
 from tessera.cli.tasks.task_files import FileTask, TaskFile
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TASKS_PER_BATCH_MAX
@@ -22,6 +24,8 @@ from tessera.core.text_decoding import NotText
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+
+_RECORDS: Final = "records"  # the format of a file whose objects or rows are the tasks
 
 
 def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str | None:
@@ -51,6 +55,13 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
     help="The effect class for tasks that do not specify one.",
 )
 @click.option(
+    "--format",
+    metavar="NAME",
+    help="A plan format such as markdown, lines or jira, or `records` for one task per object or row. "
+    "Default: detected.",
+)
+@click.option("--dry-run", is_flag=True, help="Print the tasks without storing them.")
+@click.option(
     "--raw", is_flag=True, help="Read CSV that `tessera results --raw` wrote: keep every apostrophe."
 )
 @click.option(
@@ -69,9 +80,11 @@ def enqueue_batch(
     encoding: str | None,
     mark: tuple[str, int] | None,
     raw: bool,
+    format: str | None,
+    dry_run: bool,
     **fields: Any,
 ) -> None:
-    """Add tasks from a JSON or CSV file, and print their ids in order.
+    """Add tasks from a JSON or CSV file or a plan, and print their ids in order.
 
     FILE (or @FILE, or - for standard input) contains JSON objects, one after another or in an array. It can
     also be CSV with one task per row.
@@ -86,17 +99,34 @@ def enqueue_batch(
 
     Up to 1,000 tasks are stored atomically. Larger files are stored in batches.
 
+    FILE can also be a plan that `tessera up` reads, such as a Markdown checklist or a Jira export. It needs
+    --queue. Each open item becomes a task with its dependencies and the brief {"do": TEXT}.
+
     \b
     Example:
       tessera enqueue-batch tasks.jsonl
       tessera enqueue-batch tasks.csv
       tessera enqueue-batch threads.csv --queue mail --kind summarise
+      tessera enqueue-batch tasks.md --queue work --dry-run
       jq '{queue: "builds", kind: "compile", brief: .}' targets.json | tessera enqueue-batch -
     """
     name = name.removeprefix("@")
+    defaults = options.given(**fields)
+    if name != "-" and format != _RECORDS and Path(name).is_dir():
+        from tessera.plans import reading
+
+        plan = reading.read(Path(name), format, encoding)
+        plan_files.enqueue(store, emit, plan, name, defaults, dry_run=dry_run)
+        return
     with _opened(name) as file:
         with _as_usage_error():
-            found = TaskFile(file, name, encoding, options.given(**fields), raw=raw)
+            found = TaskFile(file, name, encoding, defaults, raw=raw)
+            is_plan = format != _RECORDS if format else mark is None and plan_files.is_plan(found, defaults)
+        if is_plan:
+            with _as_usage_error():
+                plan = plan_files.read(found, format, encoding)
+            plan_files.enqueue(store, emit, plan, name, defaults, dry_run=dry_run)
+            return
         tasks = _read(found)
         first = list(islice(tasks, TASKS_PER_BATCH_MAX + 1))
         if not first:
@@ -104,11 +134,12 @@ def enqueue_batch(
             raise InvalidRequest(f"the file contains no tasks{rows}")
         if found.table is not None:
             click.echo(f"Brief fields: {', '.join(found.table.brief_names) or 'none'}", err=True)
-        for field in found.task_fields_in_briefs:
-            how = f'To set it for the task, write JSON: {{"{field}": ..., "brief": {{...}}}}'
-            click.echo(f"warning: {field} goes into the briefs, which only workers read. {how}", err=True)
+        for warning in found.warnings:
+            click.echo(f"warning: {warning}", err=True)
         sender = Sender(store)
-        if mark is None and len(first) <= TASKS_PER_BATCH_MAX:
+        if dry_run:
+            describe(chain(first, tasks), emit if options.wants_json() else None)
+        elif mark is None and len(first) <= TASKS_PER_BATCH_MAX:
             emit(models.EnqueuedBatch(sender.send(encode_all(first))))
         else:
             _store_many(sender, chain(first, tasks), found, size_of(file), mark)

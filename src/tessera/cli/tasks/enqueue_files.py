@@ -7,7 +7,7 @@ resumed.
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
@@ -15,6 +15,7 @@ import click
 from tessera.cli.tasks.task_files import FileTask
 from tessera.core.errors import TesseraError
 from tessera.core.limits import BATCH_BYTES_MAX, TASKS_PER_BATCH_MAX
+from tessera.core.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -58,6 +59,17 @@ def encode_all(tasks: list[FileTask]) -> list[EncodedTask]:
         EncodedTask(entry.place, strict_json(entry.task, f"tasks[{index}]"))
         for index, entry in enumerate(tasks)
     ]
+
+
+def describe(tasks: Iterable[FileTask], emit: Callable[[Any], None] | None) -> None:
+    """Print each task with its line or row, without storing it. If `emit` is given, pass it all tasks."""
+    from tessera.core.canonical_json import strict_json
+
+    if emit is not None:
+        emit({"tasks": [entry.task for entry in tasks]})
+        return
+    for entry in tasks:
+        click.echo(f"{entry.place}: {visible(strict_json(entry.task, entry.place).decode())}")
 
 
 class Sender:

@@ -9,6 +9,9 @@ from typing import Any, BinaryIO, Final, NamedTuple
 from tessera.cli.tasks.task_tables import FIELDS, Table, has_header
 from tessera.core.json_documents import documents
 from tessera.core.text_decoding import NotText, TextReader
+from tessera.plans.formats.structured import github
+from tessera.plans.formats.structured.unknown import largest_array
+from tessera.plans.vocabulary import priority_of
 
 TABLES: Final = (".csv", ".tsv", ".tab")
 # Task fields that apply only in a JSON object that also has a `brief`. In a CSV row they become part of the
@@ -45,29 +48,40 @@ class TaskFile:
         self._raw = raw
         self._defaults = defaults
         self.text = TextReader(file, encoding)
-        self._name = name
+        self.name = name
         self.table: Table | None = None
         self._in_briefs: set[str] = set()
+        self._has_closed_issues = False
+        self._array: str | None = None
 
     @property
-    def task_fields_in_briefs(self) -> list[str]:
-        """The names that look like task options, such as `unique_key`, but were read as task input.
-
-        They became part of a task's brief (its input), so they have no effect as options. The list covers
-        only the part of the file that has been read so far.
-        """
+    def warnings(self) -> list[str]:
+        """What may have been misread in the part of the file that has been read so far."""
         names = self._in_briefs if self.table is None else self.table.brief_names
-        return sorted(ONLY_BESIDE_A_BRIEF.intersection(names))
+        found = [
+            f"{field} goes into the briefs, which only workers read. "
+            f'To set it for the task, write JSON: {{"{field}": ..., "brief": {{...}}}}'
+            for field in sorted(ONLY_BESIDE_A_BRIEF.intersection(names))
+        ]
+        if self._has_closed_issues:
+            found.append("closed issues become tasks too. To skip them, pass --format github")
+        if self._array:
+            found.append(
+                f"the whole file becomes one task. For one task per entry of its array, "
+                f"pipe it through jq '{self._array}'"
+            )
+        return found + (self.table.warnings if self.table else [])
 
     def tasks(self) -> Iterator[FileTask]:
         """Yield the tasks in order without loading the whole file."""
-        if self._name.lower().endswith(TABLES) or not _is_json(self.text.beginning):
+        if self.name.lower().endswith(TABLES) or not _is_json(self.text.beginning):
             self.table = Table(self.text.lines(), self._defaults, raw=self._raw)
             for row, task in self.table.tasks():
                 yield FileTask(f"row {row}", task)
             return
         try:
-            for line, document in documents(self.text.read):
+            for number, (line, document) in enumerate(documents(self.text.read)):
+                self._examine(document, is_first=not number)
                 yield FileTask(f"line {line}", self._completed(_with_integer_priority(document)))
         except NotText:
             raise
@@ -75,6 +89,16 @@ class TaskFile:
             raise ValueError("invalid JSON: nested too deeply") from error
         except ValueError as error:
             raise ValueError(f"invalid JSON: {error}") from error
+
+    def _examine(self, document: Any, *, is_first: bool) -> None:
+        """Note what `warnings` reports about an object that will become a brief."""
+        is_brief = bool(self._defaults) and isinstance(document, dict) and "brief" not in document
+        if is_brief and github.matches(document):
+            self._has_closed_issues |= github.is_closed(document)
+        elif is_brief and is_first and self.text.beginning.lstrip().startswith("{"):
+            self._array = largest_array(document)
+        if not is_first:
+            self._array = None
 
     def _completed(self, document: Any) -> Any:
         """Return the task with the default fields filled in.
@@ -93,8 +117,10 @@ class TaskFile:
 
 
 def _with_integer_priority(task: Any) -> Any:
-    """Read `"priority": 5.0` as 5. Tools such as pandas write integers this way."""
+    """Read `"priority": 5.0` as 5, as tools such as pandas write integers, and translate words like "high"."""
     priority = task.get("priority") if isinstance(task, dict) else None
+    if isinstance(priority, str) and (number := priority_of(priority)) is not None:
+        return {**task, "priority": number}
     return (
         {**task, "priority": int(priority)} if isinstance(priority, float) and priority.is_integer() else task
     )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import csv
 import io
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping, Set
 from itertools import chain, islice
 from typing import Any, Final
@@ -22,6 +23,7 @@ from tessera.core.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.safe_text import shortened
 from tessera.core.time_parsing import seconds
+from tessera.plans.vocabulary import priority_of
 
 REQUIRED: Final = frozenset({"queue", "kind"})
 FIELDS: Final = REQUIRED | {
@@ -35,6 +37,7 @@ FIELDS: Final = REQUIRED | {
 }
 _FAILED_FORMULA: Final = re.compile(r"#(?:N/A|[A-Z]+(?:/0)?[!?])")  # #REF!, #DIV/0!, #NAME?, #N/A
 _INTEGER: Final = re.compile(r"([+-]?\d+)(?:[.,]0{1,2})?", re.ASCII)  # a spreadsheet may add ".00"
+_WORD: Final = re.compile(r"[^\W\d_]{2}|^[Pp]\d$")  # unlike 1e3 or 2k
 _BETWEEN_IDS: Final = re.compile(r"[,;\s]+")
 
 
@@ -44,6 +47,7 @@ class Column(Struct, frozen=True):
     index: int
     name: str  # as written in the header
     field: str | None  # the task field, or None if the column goes into the brief
+    is_repeated: bool = False  # the cells of all columns with this name become a list
 
     @property
     def place(self) -> str:
@@ -61,6 +65,7 @@ class Table:
         before cells that look like formulas. This class removes that apostrophe, unless `raw` is set.
         """
         self._defaults = defaults
+        self.warnings: list[str] = []
         csv.field_size_limit(BRIEF_BYTES_MAX)
         beginning = list(islice(lines, 2 * TITLE_ROWS_MAX))
         if not "".join(beginning).strip():
@@ -75,7 +80,7 @@ class Table:
     @property
     def brief_names(self) -> list[str]:
         """The names of the columns that go into the briefs."""
-        return [column.name for column in self.columns if column.field is None]
+        return list(dict.fromkeys(column.name for column in self.columns if column.field is None))
 
     def tasks(self) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield each task with its spreadsheet row number, skipping empty rows."""
@@ -100,8 +105,19 @@ class Table:
             try:
                 if _FAILED_FORMULA.fullmatch(cell):
                     raise ValueError(f"{cell} is a formula error: fix or clear the cell")
-                if column.field is None:
+                if column.is_repeated:
+                    brief.setdefault(column.name, []).append(cell)
+                elif column.field is None:
                     brief[column.name] = cell
+                elif column.field == "priority" and _WORD.search(cell):
+                    if (priority := priority_of(cell)) is not None:
+                        task["priority"] = priority
+                    else:
+                        brief[column.name] = cell
+                        self.warnings = self.warnings or [
+                            f"row {number}: unknown priority {shortened(cell, 40)!r}. "
+                            "Such words go into the brief and do not affect the order"
+                        ]
                 else:
                     task[column.field] = _READERS.get(column.field, str)(cell)
             except ValueError as error:
@@ -156,14 +172,16 @@ def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[
 
 def _columns(names: list[str], header: int) -> list[Column]:
     columns: list[Column] = []
+    counts = Counter(names)
+    by_field: dict[str, Column] = {}
     for index, name in enumerate(names):
         field = field_name(name)
-        column = Column(index, name, field if field in FIELDS else None)
-        for other in columns:
-            if other.name == name or (field in FIELDS and other.field == field):
+        if field in FIELDS:
+            columns.append(column := Column(index, name, field))
+            if (other := by_field.setdefault(field, column)) is not column:
                 raise ValueError(f"row {header}: {other.place} and {column.place} have the same name")
-        if name:
-            columns.append(column)
+        elif name:
+            columns.append(Column(index, name, None, is_repeated=counts[name] > 1))
     return columns
 
 

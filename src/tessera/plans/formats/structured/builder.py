@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -55,7 +56,8 @@ class Builder:
         """Return why an item in this state is skipped, or None if it is open. Warn of an unknown state."""
         meaning = vocabulary.state_of(state) if state else vocabulary.OPEN
         if meaning is None:
-            self.warn(place, f"unknown {what} {shortened(state, 40)!r}: its items are treated as open")
+            meaning = vocabulary.likely_state_of(state) or vocabulary.OPEN
+            self.warn(place, f"unknown {what} {shortened(state, 40)!r}: its items are treated as {meaning}")
         return None if meaning == vocabulary.OPEN else meaning
 
     def priority(self, place: Place, word: str) -> int:
@@ -75,8 +77,9 @@ class Builder:
             self._link(entry, named)
         self.plan.items = _parents_first([entry.item for entry in self._entries])
         for item in self.plan.items:
-            self._drop_implied_links(item)
+            self._drop_links_to_parents(item)
             self._adjust_state(item)
+        _hold_dependents(self.plan.items)
         parents = {item.parent for item in self.plan.items}
         for entry in self._entries:
             entry.item.is_group = entry.is_epic and entry.item in parents
@@ -93,17 +96,12 @@ class Builder:
             if item.parent is None and not item.skipped:
                 self.plan.remarks.append(Remark(item.place, f"the parent {entry.parent} is not in the file"))
 
-    def _drop_implied_links(self, item: Item) -> None:
-        """Drop links between an item and its own parts, which would be cycles. The parts always run first."""
+    def _drop_links_to_parents(self, item: Item) -> None:
+        """Drop repeated links, and links to an item's own parents, which would be cycles."""
         ancestors = _ancestors(item)
-        kept: list[Item | str] = []
-        for other in dict.fromkeys(item.after):
-            if other in ancestors:
-                if not item.skipped:
-                    self.warn(item.place, f"{item.key} is blocked by its own parent: that link is ignored")
-            elif isinstance(other, str) or item not in _ancestors(other):
-                kept.append(other)
-        item.after = kept
+        if not item.skipped and any(other in ancestors for other in item.after):
+            self.warn(item.place, f"{item.label} is blocked by its own parent: that link is ignored")
+        item.after = [other for other in dict.fromkeys(item.after) if other not in ancestors]
 
     def _adjust_state(self, item: Item) -> None:
         """Apply what the parent and the blockers say about whether an item runs."""
@@ -111,8 +109,8 @@ class Builder:
             isinstance(other, Item) and other.skipped not in (DONE, DROPPED) for other in item.after
         ):
             item.skipped = None  # its dependencies hold it back
-        if not item.skipped and item.parent and item.parent.skipped in (DROPPED, vocabulary.DEFERRED):
-            item.skipped = item.parent.skipped
+        if not item.skipped and item.parent and item.parent.skipped == DROPPED:
+            item.skipped = DROPPED
         if item.skipped in (vocabulary.BLOCKED, vocabulary.IN_REVIEW):
             self.warn(item.place, f"items that are {item.skipped} are skipped: reopen them to run them")
 
@@ -123,13 +121,29 @@ def body(description: str, sections: Iterable[tuple[str, str]] = ()) -> str:
     return "\n\n".join(filter(None, [description, *labelled]))
 
 
+def _hold_dependents(items: list[Item]) -> None:
+    """Skip the items that wait for deferred or blocked work, which no task is going to do."""
+    waiting: dict[Item | str, list[Item]] = defaultdict(list)
+    parts: dict[Item | None, list[Item]] = defaultdict(list)
+    for item in items:
+        parts[item.parent].append(item)
+        for other in item.after:
+            waiting[other].append(item)
+    held = [item for item in items if item.skipped in (vocabulary.DEFERRED, vocabulary.BLOCKED)]
+    for item in held:  # the list grows
+        for other in (*waiting[item], *parts[item]):
+            if not other.skipped:
+                other.skipped = f"held back by {item.label}"
+                held.append(other)
+
+
 def _ancestors(item: Item) -> list[Item]:
     found: list[Item] = []
     parent = item.parent
     while parent is not None:
         if len(found) == DEPTH_MAX:
             raise InvalidRequest(
-                f"{item.place}: the parents of {item.key or item.title} form a cycle, "
+                f"{item.place}: the parents of {item.label} form a cycle, "
                 f"or have more than {DEPTH_MAX} levels"
             )
         found.append(parent)

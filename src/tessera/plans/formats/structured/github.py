@@ -50,12 +50,14 @@ def read(documents: list[Any], file: str) -> Plan:
         item = Item(
             issue.place,
             issue.text("title"),
-            key=f"#{issue.text('number')}" if issue.text("number") else None,
+            key=f"GH-{issue.text('number')}" if issue.text("number") else None,
             body=body(issue.text("body"), comments),
             skipped=_skipped(builder, issue),
             priority=_priority(labels),
         )
-        mentioned = re.findall(r"#\d+", " ".join(_BLOCKERS.findall(issue.text("body"))))
+        mentioned = [
+            f"GH-{number}" for number in re.findall(r"\d+", " ".join(_BLOCKERS.findall(issue.text("body"))))
+        ]
         after = [key for key in (*_keys(issue, "blockedBy"), *mentioned) if key != item.key]
         builder.add(Entry(item, "".join(_keys(issue, "parent")), after, _keys(issue, "blocking")))
     return builder.finish()
@@ -64,6 +66,8 @@ def read(documents: list[Any], file: str) -> Plan:
 def _skipped(builder: Builder, issue: Record) -> str | None:
     if is_closed(issue):
         return DROPPED if vocabulary.state_of(issue.text("stateReason", "state_reason")) == DROPPED else DONE
+    if "pull_request" in issue:  # the REST API lists them among the issues
+        return "a pull request"
     if issue.keys().isdisjoint({"state", "closed", "closedAt"}):
         builder.warn(issue.place, "the issues have no state and are treated as open: add state to --json")
     return builder.skipped(issue.place, issue.text("state"), "state")
@@ -84,5 +88,5 @@ def _nodes(issue: Record, name: str) -> list[Any]:
 
 def _keys(issue: Record, name: str) -> list[str]:
     return [
-        f"#{other.text('number') if isinstance(other, Record) else other}" for other in _nodes(issue, name)
+        f"GH-{other.text('number') if isinstance(other, Record) else other}" for other in _nodes(issue, name)
     ]

@@ -68,7 +68,7 @@ def _add(
     )
     if parent and parent.skipped and not item.skipped:
         if parent.skipped == DONE:
-            builder.warn(task.place, f"task {parent.key} is done, so its open subtasks are skipped")
+            builder.warn(task.place, "subtasks that are open under a done task are skipped")
         item.skipped = parent.skipped
     if not item.skipped:
         word = task.text("priority")

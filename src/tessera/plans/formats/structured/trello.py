@@ -28,7 +28,7 @@ def read(documents: list[Any], file: str) -> Plan:
     """Read the cards list by list, from top to bottom. Checklists become part of a card's text."""
     builder = Builder(NAME)
     for board in objects(documents, Place(file, 1)):
-        lists = {column.text("id"): column for column in board.records("lists") + board.records("list")}
+        lists = {column.text("id"): column for column in _lists(board)}
         cards = [board] if "idList" in board else board.records("cards")
         checklists = defaultdict(list)
         for checklist in board.records("checklists"):
@@ -47,6 +47,19 @@ def read(documents: list[Any], file: str) -> Plan:
             )
             builder.add(Entry(item))
     return builder.finish()
+
+
+def _lists(board: Record) -> list[Record]:
+    """Return the lists of a board. The export of a card names its list only in its history, newest first."""
+    if "idList" not in board:
+        return board.records("lists")
+    changes = [data for action in reversed(board.records("actions")) for data in action.records("data")]
+    return [
+        column
+        for data in (*changes, board)
+        for name in ("list", "listAfter")
+        for column in data.records(name)
+    ]
 
 
 def _skipped(builder: Builder, card: Record, column: Record | None) -> str | None:

@@ -1,0 +1,103 @@
+"""Decide whether the file of `enqueue-batch` is a plan, and enqueue the open items of one that is."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from tessera import models
+from tessera.cli.common import options
+from tessera.cli.tasks.task_files import TABLES, TaskFile
+from tessera.core.errors import InvalidRequest
+from tessera.plans.formats import structured
+from tessera.plans.formats.structured import github, records, tables
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.plans.model import Plan
+
+_TASK_FIELDS: Final = frozenset({"queue", "kind", "brief"})
+_BOX: Final = r"(?:[-*+]|\d+[.)]) \[[ xX]\] "
+_LIST_ITEM: Final = re.compile(r"^(?:[-*+] |\d+[.)] |\|[ :]*-)", re.MULTILINE)
+_MARKDOWN_START: Final = re.compile(rf"#+ |---\s|<!--|[-*+] |{_BOX}|\[[ xX]\] +\w")
+_CHECKLIST: Final = re.compile(rf'[^"]*?^{_BOX}', re.MULTILINE)  # not inside a quoted cell
+# Two lines of words. A column name is shorter, and a title is followed by an empty row or by a header.
+_LINE_LIST: Final = re.compile(
+    r'[^\s",;|]+(?: [^\s",;|]+){2,} *(?:\r\n?|\n)[^\s",;|]+ (?:[^\r\n",;|\t]|, )+(?:[\r\n]|$)'
+)
+
+
+def is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
+    """Return True if a file is a plan, judging by its name and its beginning."""
+    head = file.text.beginning.lstrip()
+    if file.name.lower().endswith((".md", ".markdown")):
+        return not _has_task_fields(head)
+    if format := structured.recognize(head):
+        # Workers may rely on the fields of an issue being its brief.
+        has_own_briefs = format == github.NAME and ("kind" in defaults or "queue" not in defaults)
+        return not has_own_briefs and not _has_task_fields(head)
+    is_json = head.startswith(("{", "[")) and not _MARKDOWN_START.match(head)
+    if is_json or file.name.lower().endswith(TABLES) or _has_task_fields(head):
+        return False
+    if _MARKDOWN_START.match(head):
+        return head.startswith(("[", "---")) or bool(_LIST_ITEM.search(head))
+    return bool(_LINE_LIST.match(head) or _CHECKLIST.match(head))
+
+
+def read(file: TaskFile, format: str | None, encoding: str | None) -> Plan:
+    """Read a plan from an open file, which may be a pipe."""
+    from tessera.plans import reading
+
+    if file.name != "-" and Path(file.name).is_file():
+        return reading.read(Path(file.name), format, encoding)
+    name = "<stdin>" if file.name == "-" else file.name
+    pieces = []
+    while piece := file.text.read():
+        if file.text.bytes_read > reading.BYTES_MAX:
+            raise InvalidRequest(f"{name}: the plan is larger than {reading.BYTES_MAX >> 20} MiB. Split it")
+        pieces.append(piece)
+    return reading.parse(reading.decode("".join(pieces).encode(), name, "utf-8"), name, format)
+
+
+def enqueue(
+    store: Tessera, emit: Any, plan: Plan, name: str, defaults: Mapping[str, str], *, dry_run: bool
+) -> None:
+    """Store the open items of a plan and print their ids, or only describe them if `dry_run` is set."""
+    from tessera.plans import preview, storing, tasks
+
+    if "queue" not in defaults:
+        raise click.UsageError(f"{name} is a plan ({plan.format}), which names no queue: pass --queue")
+    for item in plan.items:
+        item.effect_class = item.effect_class or defaults.get("effect_class")
+    planned = tasks.of(plan, defaults["queue"], defaults.get("kind", "task"))
+    if join := next((task for task in planned if task.is_join), None):
+        raise InvalidRequest(
+            f"{join.item.place}: {join.item.label} waits for more tasks than a task can depend on. "
+            "Split the plan, or run it with `tessera up`"
+        )
+    if dry_run:
+        counts = storing.compare(store, planned, defaults["queue"])
+        if options.wants_json():
+            emit({"tasks": [task.request for task in planned]})
+        else:
+            click.echo(preview.tree(plan, planned, counts))
+    else:
+        counts = storing.store(store, planned)
+        for warning in preview.warnings(plan):
+            click.echo(warning, err=True)
+    click.echo(preview.summary(name, plan, planned, counts), err=True)
+    if not dry_run:
+        emit(models.EnqueuedBatch([task.task_id for task in planned]))
+
+
+def _has_task_fields(head: str) -> bool:
+    """Return True if the first object or the header has a queue, a kind or a brief."""
+    if head.startswith(("{", "[")):
+        return any(
+            isinstance(first, dict) and first.keys() & _TASK_FIELDS for first in records.beginning(head)
+        )
+    return tables.header(head, lambda names: not names.isdisjoint(_TASK_FIELDS)) is not None
