@@ -94,7 +94,7 @@ def test_invalid_cell_is_rejected_with_its_location(cli, rows, why) -> None:
             "none of the first 50 rows has the columns queue and kind. "
             "Add a header row, or pass --queue and --kind",
         ),
-        ("queue,kind,due,due\n", "column C (due) and column D (due) have the same name"),
+        ("queue,kind,kind\n", "column B (kind) and column C (kind) have the same name"),
         ("queue,kind,task id,Task_ID\n", "column C (task id) and column D (Task_ID) have the same name"),
         ('queue,kind\nq,"k"x\n', "row 2: "),
         ("queue,kind,brief\nq,k,[]\n", "row 2, column C (brief): the brief must be a JSON object"),

@@ -57,7 +57,7 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
 @click.option(
     "--format",
     metavar="NAME",
-    help="A plan format such as markdown, lines or jira, or `records` for one task per object or row. "
+    help="A plan format such as checklist, lines or jira, or `records` for one task per object or row. "
     "Default: detected.",
 )
 @click.option("--dry-run", is_flag=True, help="Print the tasks without storing them.")
@@ -112,7 +112,7 @@ def enqueue_batch(
     """
     name = name.removeprefix("@")
     defaults = options.given(**fields)
-    if name != "-" and format != _RECORDS and Path(name).is_dir():
+    if "queue" in defaults and name != "-" and format != _RECORDS and Path(name).is_dir():
         from tessera.plans import reading
 
         plan = reading.read(Path(name), format, encoding)

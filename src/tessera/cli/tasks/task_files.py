@@ -67,7 +67,7 @@ class TaskFile:
             found.append("closed issues become tasks too. To skip them, pass --format github")
         if self._array:
             found.append(
-                f"the whole file becomes one task. For one task per entry of its array, "
+                "the whole file becomes one task. For one task per entry of its array, "
                 f"pipe it through jq '{self._array}'"
             )
         return found + (self.table.warnings if self.table else [])
@@ -117,7 +117,7 @@ class TaskFile:
 
 
 def _with_integer_priority(task: Any) -> Any:
-    """Read `"priority": 5.0` as 5, as tools such as pandas write integers, and translate words like "high"."""
+    """Read `"priority": 5.0` as 5, as pandas writes integers, and translate words such as "high"."""
     priority = task.get("priority") if isinstance(task, dict) else None
     if isinstance(priority, str) and (number := priority_of(priority)) is not None:
         return {**task, "priority": number}

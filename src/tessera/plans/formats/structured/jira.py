@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
@@ -24,6 +25,10 @@ _BEFORE: Final = (
     "outward_issue_link_(blocker)",
     "inward_issue_link_(depends)",
     "inward_issue_link_(dependency)",
+)
+_LINK: Final = re.compile(r"(?:in|out)ward_issue_link_\((.+)\)")
+_KNOWN_LINKS: Final = frozenset(
+    {"blocks", "blocker", "depends", "dependency", "relates", "cloners", "duplicate"}
 )
 
 
@@ -49,6 +54,9 @@ def read(rows: Iterable[Row]) -> Plan:
         )
         if not item.skipped:
             item.priority = builder.priority(row.place, row.text("priority"))
+            for column in row.cells:
+                if (link := _LINK.fullmatch(column)) and link[1] not in _KNOWN_LINKS:
+                    builder.warn(row.place, f"unknown link type {link[1]!r}: such links make no task wait")
         builder.add(
             Entry(
                 item,
