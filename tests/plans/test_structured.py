@@ -261,7 +261,7 @@ def test_other_data_is_refused(text: str, message: str) -> None:
         "[ ] Paint\n[x] Sand\n",
         "[1] Paint\n[urgent] Sand\n",
         "{name} is not replaced\n",
-        "Todo:\n- fix: the door\n- docs: the guide\n",
+        "Todo:\n- fix: the login\n- docs: the guide\n",
         "---\nmeta:\n  owner: me\n---\n",
         "| ID | Title | Status | Team | Estimate |\n|---|---|---|---|---|\n| 1 | a | Todo | b | 2 |\n",
         "- [ ] Import this\n\n```\nSummary,Issue key\na,P-1\n```\n",

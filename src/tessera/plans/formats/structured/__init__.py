@@ -44,7 +44,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan | None:
         if format == name or (format is None and tables.header(text, module.matches)):
             header = tables.header(text, module.matches) or tables.header(text, {module.TITLE}.issubset)
             if header is None:
-                raise InvalidRequest(f"{file}:1: not a {name} export: there is no column {module.TITLE!r}")
+                raise InvalidRequest(f"{file}:1: not a {name} export: the column {module.TITLE!r} is missing")
             plan = module.read(tables.rows(text, file, header))
             return plan
     unknown.refuse_other_data(text, file, FORMATS)

@@ -14,7 +14,7 @@ NAME: Final = "github"
 _FIELDS: Final = frozenset(
     {"number", "title", "body", "state", "stateReason", "closed", "labels", "comments", "url", "milestone"}
 )
-_PRIORITY_LABEL: Final = re.compile(r"prio(?:rity)?\W*(.+)|(.+?)\W*priority|(p[0-4])\b.*", re.IGNORECASE)
+_PRIORITY_LABEL: Final = re.compile(r"prio(?:rity)?\W*(.+)|(.+)priority|(p[0-4])\b.*", re.IGNORECASE)
 _BLOCKERS: Final = re.compile(
     r"\b(?:blocked by|depends on)[:* ]++((?:#\d++(?:,| |and|&)*+)++)", re.IGNORECASE
 )

@@ -27,7 +27,7 @@ def read(documents: list[Any], file: str) -> Plan:
     builder = Builder(NAME)
     tags = [tag for document in objects(documents, Place(file, 1)) for tag in _tags(document).items()]
     if not tags:
-        raise InvalidRequest(f"{file}:1: not a Taskmaster file: there is no array 'tasks'")
+        raise InvalidRequest(f"{file}:1: not a Taskmaster file: the array 'tasks' is missing")
     for name, tag in tags:
         for task in tag.records("tasks"):
             _add(builder, task, name)

@@ -103,7 +103,7 @@ def _kind(text: str, lines: list[str]) -> str | None:
 def _header(lines: list[str]) -> tuple[str, int, list[str]]:
     try:
         return first_row(lines)
-    except ValueError:  # there is no row with a value
+    except ValueError:  # all rows are empty
         return ",", 1, []
 
 
