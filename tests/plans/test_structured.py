@@ -59,7 +59,7 @@ def test_taskmaster(is_tagged: bool) -> None:
     """A subtask's number refers to a sibling, and `2.1` to a subtask of another task."""
     parts = [task(1, "form"), task(2, "route", dependencies=[1], details="Use {id}.")]
     listed = [
-        task(1, "docs", priority="low", dependencies=["2.1"]),
+        task(1, "docs", priority="low", dependencies=["2.1", None]),
         task(2, "login", priority="high", subtasks=parts, dependencies=[3]),
         task(3, "setup", "done", subtasks=[task(1, "leftover")]),
         task(4, "fax", "cancelled"),
@@ -172,7 +172,7 @@ def test_trello() -> None:
 @pytest.mark.parametrize("separator", ",;\t")
 def test_jira(separator: str) -> None:
     """Repeated link columns all count, a parent is a numeric id, and the category overrides the status."""
-    text = """Sprint export
+    text = """# Sprint export
 
 Summary,Issue key,Issue id,Issue Type,Status,Status Category,Priority,Resolution,Parent,\
 Inward issue link (Blocks),Inward issue link (Blocks),Outward issue link (Blocks),Description
@@ -189,7 +189,10 @@ parcels,P-5,15,Epic,To Do,To Do,,,,,,,
     assert skipped(plan) == {"paint": "dropped"}
     assert plan.items[1].parent is plan.items[0]
     assert warnings(plan) == "plan:7: unknown priority 'Soonish': it is treated as medium"
-    assert "unknown link type 'gantt'" in warnings(read(text.replace("(Blocks)", "(Gantt)"), "jira"))
+    assert "unknown link type 'gantt'" in warnings(
+        read(text.replace("(Blocks)", "\uff08Gantt\uff09"), "jira")
+    )
+    assert "without a status" in warnings(read("Summary,Issue key\na,P-1\n", "jira"))
 
 
 def test_linear() -> None:

@@ -78,4 +78,6 @@ def _skipped(builder: Builder, row: Row) -> str | None:
         return DROPPED if DROPPED in (state, vocabulary.state_of(resolution)) else DONE
     if is_resolved and state != DONE:
         builder.warn(row.place, f"issues in the status {status!r} have a resolution, which is ignored")
+    if not status and category is None:
+        builder.warn(row.place, "issues without a status are treated as open")
     return None if category and state is None else builder.skipped(row.place, status)

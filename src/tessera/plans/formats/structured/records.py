@@ -30,8 +30,8 @@ class Record(dict[str, Any]):
 
     def values_of(self, *names: str) -> list[Any]:
         """Return the elements of these fields. A single value counts as an array of one."""
-        found = (self[name] for name in names if self.get(name) not in (None, ""))
-        return [element for value in found for element in (value if isinstance(value, list) else [value])]
+        arrays = (value if isinstance(value, list) else [value] for value in map(self.get, names))
+        return [element for array in arrays for element in array if element not in (None, "")]
 
     def records(self, name: str) -> list[Record]:
         """Return the objects in an array field. Raise `InvalidRequest` if it contains anything else."""

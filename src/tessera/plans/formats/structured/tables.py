@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import re
+import unicodedata
 from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
@@ -15,7 +16,7 @@ from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.plans.model import Place
 
 _HEAD_CHARS: Final = 256 << 10
-_MARKDOWN: Final = re.compile(r"```|~~~|[-*+] |#+ ")
+_MARKDOWN: Final = re.compile(r"```|~~~|[-*+] ")
 _TABLE_RULE: Final = re.compile(r"[\s|:]*-+[\s:]*\|")
 
 
@@ -53,7 +54,7 @@ def header(text: str, matches: Callable[[set[str]], bool]) -> Header | None:
     lines = first_lines(text)
     for separator in SEPARATORS:
         for number, cells in islice(read_rows(lines, separator, strict=False), TITLE_ROWS_MAX):
-            names = [field_name(cell) for cell in cells]
+            names = [*map(_name, cells)]
             if matches(set(names)):
                 is_markdown = separator == "|" and _TABLE_RULE.match("".join(lines[number : number + 1]))
                 return None if is_markdown else Header(separator, number, names)
@@ -77,8 +78,12 @@ def rows(text: str, file: str, head: Header) -> Iterator[Row]:
             for name, cell in zip(head.names, cells, strict=False):
                 if cell := cell.strip():
                     named.setdefault(name, []).append(cell.replace("\r\n", "\n").replace("\r", "\n"))
-            if named and number > head.number and [*map(field_name, cells[:3])] != head.names[:3]:
+            if named and number > head.number and [*map(_name, cells[:3])] != head.names[:3]:
                 yield Row(place, named)  # exports that were joined repeat their header
             place = Place(file, reader.line_num + 1)
     except csv.Error as error:
         raise InvalidRequest(f"{place}: invalid CSV: {error}: check for a missing quote") from None
+
+
+def _name(cell: str) -> str:
+    return field_name(unicodedata.normalize("NFKC", cell))
