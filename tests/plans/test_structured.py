@@ -47,7 +47,7 @@ def task(id: Any, title: str, status: str = "pending", **fields: Any) -> dict[st
     return {"id": id, "title": title, "status": status, "dependencies": [], **fields}
 
 
-def bead(id: str, priority: int = 2, status: str = "open", type: str = "task", **links: str) -> str:
+def bead(id: str, priority: float = 2, status: str = "open", type: str = "task", **links: str) -> str:
     """Return a line of beads. `links` maps an id to the type of the dependency on it."""
     dependencies = [{"issue_id": id, "depends_on_id": other, "type": kind} for other, kind in links.items()]
     fields = {"status": status, "priority": priority, "issue_type": type, "dependencies": dependencies}
@@ -74,8 +74,8 @@ def test_taskmaster(is_tagged: bool) -> None:
         "leftover": "done",
         "fax": "dropped",
         "sso": "deferred",
-        "saml": "held back by 5",
-        "keys": "held back by 6",
+        "saml": "held back by 'sso'",
+        "keys": "held back by 'saml'",
     }
     assert "open under a done task" in warnings(plan)
     assert plan.items[3].body == "Details:\nUse {id}."
@@ -94,14 +94,14 @@ def test_unknown_reference_is_reported_with_its_line() -> None:
     """Braces inside strings do not shift the line."""
     plan = read({"tasks": [task(1, '{"\\{'), task(2, "b", dependencies=[9])]}, "taskmaster")
 
-    with pytest.raises(InvalidRequest, match="plan:9: 2 depends on '9'"):
+    with pytest.raises(InvalidRequest, match="plan:9: 'b' depends on '9'"):
         order(plan)
 
 
 def test_beads() -> None:
     """Priority 0 comes first, only `blocks` makes an issue wait, and an epic is only a group."""
     lines = [
-        bead("late", 4, first="related"),
+        bead("late", 4.0, first="related"),
         bead("part", epic="parent-child"),
         bead("epic", type="epic"),
         bead("next", 1, "blocked", epic="blocks", old="blocks"),
@@ -115,7 +115,7 @@ def test_beads() -> None:
     assert order(plan) == ["first", "part", "next<part", "late"]
     assert skipped(plan) == {"old": "done", "gone": "dropped"}
     assert "plan:5: unknown status 'simmering'" in warnings(plan)
-    with pytest.raises(InvalidRequest, match="plan:1: the parents of a form a cycle"):
+    with pytest.raises(InvalidRequest, match="plan:1: the parents of 'a' form a cycle"):
         read(bead("a", b="parent-child") + bead("b", a="parent-child"), "beads")
 
 

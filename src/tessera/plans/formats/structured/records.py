@@ -111,6 +111,8 @@ def _located(value: Any, places: Iterator[Place]) -> Any:
     """Replace objects with records. They are visited in the order of their opening braces."""
     if isinstance(value, list):
         return [_located(element, places) for element in value]
+    if isinstance(value, float) and value.is_integer():
+        return int(value)  # as tools such as pandas write ids and priorities
     if not isinstance(value, dict):
         return value
     record = Record()
