@@ -17,6 +17,7 @@ BEADS = """\
 def test_plan_is_previewed_and_enqueued_once(cli, store) -> None:
     """Closed issues are skipped, and priorities and blockers keep their meaning."""
     assert "pass --queue" in cli("enqueue-batch", "-", input=BEADS, code=2).stderr
+    assert "not a known format" in cli("enqueue-batch", "-", "--format", "x", input=BEADS, code=1).stderr
     assert "skipped: done" in cli("enqueue-batch", "-", *DEFAULTS, "--dry-run", input=BEADS).stdout
     assert len(cli.json("enqueue-batch", "-", *DEFAULTS, "--dry-run", input=BEADS)["tasks"]) == 2
     assert cli.json("tasks", "list")["tasks"] == []

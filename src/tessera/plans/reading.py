@@ -26,8 +26,7 @@ def read(path: Path, format: str | None = None, encoding: str | None = None) -> 
     Raises:
         InvalidRequest: The plan is too large, is not text, or is not in a known format.
     """
-    if format is not None and format not in (names := (*markdown.FORMATS, *structured.FORMATS)):
-        raise InvalidRequest(f"--format: {format!r} is not a known format. Use one of: {', '.join(names)}")
+    _check_format(format)
     try:
         if path.is_dir():
             return _read_directory(path, format, encoding)
@@ -41,6 +40,7 @@ def read(path: Path, format: str | None = None, encoding: str | None = None) -> 
 
 def parse(text: str, file: str, format: str | None = None) -> Plan:
     """Return the plan in a text whose lines end with line feeds. `file` is its name in messages."""
+    _check_format(format)
     plan = None if format in markdown.FORMATS else structured.read(text, file, format)
     if plan is None:
         if format in structured.FORMATS:
@@ -56,6 +56,11 @@ def parse(text: str, file: str, format: str | None = None) -> Plan:
         )
     plan.text, plan.given_format = text, format
     return plan
+
+
+def _check_format(format: str | None) -> None:
+    if format is not None and format not in (names := (*markdown.FORMATS, *structured.FORMATS)):
+        raise InvalidRequest(f"--format: {format!r} is not a known format. Use one of: {', '.join(names)}")
 
 
 def _read_directory(path: Path, format: str | None, encoding: str | None) -> Plan:
