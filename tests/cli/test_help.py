@@ -25,6 +25,7 @@ WITHOUT_JSON = {
     "tessera land",
     "tessera top",
     "tessera init",
+    "tessera plan",
     "tessera up",
     "tessera down",
     "tessera work",

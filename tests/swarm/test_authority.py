@@ -45,6 +45,7 @@ BEYOND_ITS_TASK: list[tuple[str, dict[str, Any]]] = [
     ("split", {"children": [{"brief": {}, "task_id": "land:own"}]}),
     ("split", {"children": [{"brief": {}, "alone": []}]}),
     ("split", {"children": [{"brief": {"not_landed": {"branch": "main", "commit": "abcd"}}}]}),
+    ("split", {"children": [{"brief": {"plan_item": {"file": "TODO.md"}}}]}),
 ]
 
 

@@ -92,6 +92,7 @@ def test_a_command_gets_its_errors_and_a_file_that_appears_is_kept(
     assert advice_in(output) == ["tessera up 'my plan.md'"]
 
 
+@long_only
 def test_corrections_are_bounded(project: Project, cli: InProcess) -> None:
     project.write_config({"command": "echo 'Which database do you use?'"})
 
@@ -105,6 +106,19 @@ def test_ctrl_c_cleans_up_and_keeps_the_unfinished_answer(project: Project, cli:
     assert "the unfinished answer is in" in cli.run("plan", "Wait", code=130)
     assert drafts(project) == ["- [ ] Alpha\n"]
     assert (project.worktrees(), project.running(), project.branches()) == ([], [], ["main"])
+
+
+@long_only
+def test_ctrl_c_stops_a_program(project: Project, tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    project.write_config()
+    with project.start("plan", f"\n> say - [ ] Alpha\n> log {log}\n> think") as process:
+        until(log.exists, "the agent to start")
+        process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 130
+
+    assert drafts(project) == ["- [ ] Alpha\n"]
+    assert (project.worktrees(), project.running()) == ([], [])
 
 
 @long_only

@@ -58,6 +58,7 @@ def test_files_that_a_commit_cannot_update_are_ticked_in_place(project: Project,
     assert "could not tick the box of 'Do Gamma': deleted.md no longer exists" in messages
 
 
+@long_only
 def test_work_that_is_already_in_the_target_is_ticked_too(project: Project) -> None:
     """This is also the state after a crash between a landing and the tick of an untracked file."""
     project.commit("PLAN.md", PLAN)
@@ -74,7 +75,8 @@ def test_work_that_is_already_in_the_target_is_ticked_too(project: Project) -> N
     assert "[x] Beta" in (project.path / "untracked.md").read_text()
 
 
-@cases("check", "true", "! grep -F '[x] Login' PLAN.md")
+@long_only
+@pytest.mark.parametrize("check", ["true", "! grep -F '[x] Login' PLAN.md"])
 def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     project: Project, swarm: Swarm, check: str
 ) -> None:
@@ -91,6 +93,23 @@ def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     assert ("could not tick the box of 'Login': the check fails" in messages) == (box == " ")
     assert project.status() == []
     assert project.store.counts().queues["fixes"].done == 2
+
+
+@long_only
+def test_a_task_is_ticked_after_a_requeue_and_a_send_back(project: Project, swarm: Swarm) -> None:
+    project.commit("PLAN.md", "- [ ] Alpha")
+    (task,) = planned = tasks.of(reading.read(project.path / "PLAN.md"), "fixes")
+    storing.store(project.store, planned)
+    swarm.work(command="false")
+    project.store.requeue(task.task_id)
+    swarm.work(command="touch alpha broken")
+    swarm.land(tick=True, check="test ! -e broken")
+    assert project.git("show", "main:PLAN.md") == "- [ ] Alpha"
+
+    swarm.work(command="rm broken")
+    swarm.land(tick=True, check="test ! -e broken")
+
+    assert project.git("show", "main:PLAN.md") == "- [x] Alpha"
 
 
 @long_only

@@ -81,7 +81,7 @@ def _content(path: Path) -> bytes:
 
 
 def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
-    """Return the item with a source's identity, or else the only one with its title that is no other task."""
+    """Return the item with a source's identity, or else the only unstored one with its title."""
     same_title = {
         item: other
         for item, other in identity.sources_of(plan, source.file).items()

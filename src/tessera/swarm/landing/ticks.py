@@ -51,7 +51,7 @@ class Ticks:
     def add(self, before: str, after: str, candidate: Candidate) -> str:
         """Return a replacement for the commit `after`, which adds a task's work to `before`, with the tick.
 
-        If the work was already in `before`, the tick gets a commit of its own.
+        If the work was already in `before`, the tick gets a separate commit.
         """
         tree = self._ticked_tree(after, candidate)
         if tree is None:

@@ -15,7 +15,7 @@ def validate(swarm: Swarm, draft: Path, allow_warnings: bool) -> None:
     """Raise `InvalidRequest` if a plan has no checklist, cannot be run, or may be misread."""
     plan = reading.read(draft)
     if not any(item.is_open and item.box is not None for item in plan.items):
-        raise InvalidRequest(f"{draft}:1: there is no open task. Start each task with `- [ ]`")
+        raise InvalidRequest(f"{draft}:1: the answer has no open task. Start each task with `- [ ]`")
     planned = tasks.of(plan, swarm.queues[0])
     validation.require_agents_for(planned, swarm)
     if not allow_warnings and (warnings := preview.warnings(plan)):

@@ -14,6 +14,7 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
 from tessera.mcp import held_tools
+from tessera.plans.identity import SOURCE
 from tessera.swarm import blockers
 from tessera.swarm.landing.tasks import is_held
 from tessera.swarm.runners.work import RETURNED
@@ -97,8 +98,9 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
             f"{place}: a subtask inherits its parent's queue, kind, priority and locks, and gets a new id",
             next="Set only brief, title and after.",
         )
-    if isinstance(child.get("brief"), dict) and RETURNED in child["brief"]:
-        raise Forbidden(f"{place}.brief: {RETURNED} is reserved for the merge queue", next="Rename it.")
+    for name in (RETURNED, SOURCE):  # the lander acts on both outside the sandbox
+        if isinstance(child.get("brief"), dict) and name in child["brief"]:
+            raise Forbidden(f"{place}.brief: {name} is reserved for the merge queue", next="Rename it.")
 
 
 def _visible_part(lease: models.Lease, response: Any) -> Any:
