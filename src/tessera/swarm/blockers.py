@@ -7,7 +7,7 @@ interpret the wording.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import StrEnum
 from typing import Final
@@ -36,10 +36,14 @@ class Kind(StrEnum):
     """What a task is blocked by."""
 
     CHECKOUT = "checkout"  # the user's uncommitted changes, rebase or diverged branch
+    DEPENDENCY = "dependency"  # such a task is parked instead; see `tessera.swarm.dependencies`
     PROGRAM = "program"  # the agent's program or command cannot start
     REMOTE = "remote"
     SETUP = "setup"  # the worktree, the setup command, a hook or the signer
     TARGET_FAILS = "target-fails"  # the check fails on the target branch too
+
+
+_KINDS: Final = {_TAG + kind: kind for kind in Kind}
 
 
 class Blocked(Exception):
@@ -69,7 +73,7 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     text = f"{summary}\n{message}{_ENDING}"
     resolve(context)
     with suppress(TesseraError):  # the next retry asks again
-        context.ask(text, answer_schema={"$comment": _TAG + blocked.kind})
+        context.ask(text, answer_schema={"$comment": tag(blocked.kind)})
     say(text)
     return Release(blocked.retry_seconds)
 
@@ -77,7 +81,7 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
 def resolve(context: Context, *, keep: Kind | None = None) -> None:
     """Close a task's open questions about problems that no longer block it, except those of one kind."""
     for asked in context.handover.questions:
-        if asked.answered_at is None and kind_of(asked) not in (None, keep):
+        if asked.answered_at is None and kind_of(asked) not in (None, Kind.DEPENDENCY, keep):
             with suppress(TesseraError):  # a person answered first, or this key may not answer
                 context.store.answer(asked.question_id, "Resolved.", worker=context.lease.worker)
 
@@ -91,13 +95,28 @@ def was_answered(context: Context, kind: Kind) -> bool:
 
 
 def open_questions(store: Tessera, queue: str) -> list[Question]:
-    """Return the open question of each blocked task in a queue."""
-    page = store.questions(queue=queue, open=True, limit=PAGE_MAX)
-    found = list(page.questions)
-    while page.next is not None:
-        page = store.questions(queue=queue, open=True, limit=PAGE_MAX, after=page.next)
-        found += page.questions
-    return [question for question in found if kind_of(question) is not None]
+    """Return the open question of each blocked task in a queue that is being retried."""
+    return [each for each in all_open_questions(store, queue) if kind_of(each) not in (None, Kind.DEPENDENCY)]
+
+
+def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
+    """Yield the open questions of any kind, in one queue or in all."""
+    after = None
+    while True:
+        page = store.questions(queue=queue, open=True, limit=PAGE_MAX, after=after)
+        yield from page.questions
+        if (after := page.next) is None:
+            return
+
+
+def tag(kind: Kind, subject: str = "") -> str:
+    """Return the `$comment` for the schema of a question about a problem."""
+    return f"{_TAG}{kind} {subject}".rstrip()
+
+
+def subject_of(question: Question) -> str:
+    """Return the subject with which a question about a problem was tagged."""
+    return str(question.answer_schema["$comment"]).partition(" ")[2]
 
 
 def description(question: Question) -> tuple[str, str]:
@@ -116,9 +135,9 @@ def is_reserved(text: str) -> bool:
 def kind_of(question: Question) -> Kind | None:
     """Return the kind of problem that a question reports, or None if it is an ordinary question."""
     schema = question.answer_schema
-    tag = schema.get("$comment") if isinstance(schema, dict) else None
-    if isinstance(tag, str) and tag.startswith(_TAG):
-        return next((kind for kind in Kind if _TAG + kind == tag), Kind.SETUP)
+    comment = schema.get("$comment") if isinstance(schema, dict) else None
+    if isinstance(comment, str) and comment.startswith(_TAG):
+        return _KINDS.get(comment.partition(" ")[0], Kind.SETUP)
     if question.question.endswith(_RELEASED_ENDING):
         return Kind.TARGET_FAILS if _RELEASED_TARGET_FAILS in question.question else Kind.CHECKOUT
     return None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,6 +10,8 @@ from typing import Final, Protocol
 
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
+from tessera.swarm.dependencies import JOIN_KIND, blocked
+from tessera.swarm.dependencies.gate import Gate
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.agent_limits import AgentLimits
@@ -44,6 +47,7 @@ def agent_worker(
     *,
     kinds: Sequence[str] = (),
     breaker: CircuitBreaker | None,
+    drain: bool = False,
 ) -> Iterator[Worker]:
     """Yield a worker that is ready to run. First end the processes that a killed worker left behind.
 
@@ -55,6 +59,7 @@ def agent_worker(
         reporter: Receives the outcome of each attempt.
         kinds: The kinds of task to claim. Default: all.
         breaker: Stops the worker if a plain command repeatedly fails to start.
+        drain: Stop the worker when failed dependencies block all remaining tasks.
 
     Raises:
         InvalidRequest: The repository, the base branch, the sandbox or the agent program is unusable.
@@ -80,9 +85,19 @@ def agent_worker(
         grace_seconds=GRACE_SECONDS + 1,
         listener=reporter,
     )
+    gate, monitor = Gate(store, say, has_lander=spec.is_supervised), blocked.Monitor(store, spec.queues)
     with _handler(settings, store, breaker) as (handler, may_claim):
-        worker.handles(*kinds)(reporter.watch(handler, is_agent=agents.program is not None))
-        worker.ask_before_claims(may_claim)
+
+        async def before_claim() -> float | list[str]:
+            await asyncio.to_thread(monitor.resume_if_due, runtime)
+            if drain and await asyncio.to_thread(monitor.blocks_everything, spec.queues):
+                say("stopping: the remaining tasks depend on tasks that failed. To see them: tessera status")
+                worker.stop()
+            return await may_claim()
+
+        watched = reporter.watch(handler, is_agent=agents.program is not None)
+        worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(watched))
+        worker.ask_before_claims(before_claim)
         yield worker
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import shlex
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
@@ -13,6 +14,7 @@ import tessera
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.store_urls import DEFAULT_STORE
 from tessera.swarm import blockers, config
+from tessera.swarm.dependencies import blocked
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
@@ -20,6 +22,8 @@ from tessera.swarm.landing.tasks import queue_for
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable
 from tessera.upkeep.models import Advice, Diagnosis
+
+_BLOCKAGES_MAX: Final = 5
 
 
 def added_to(diagnosis: Diagnosis, url: str, directory: Path) -> Diagnosis:
@@ -49,7 +53,11 @@ def _of_blocked_tasks(url: str, queues: list[str]) -> list[Advice]:
     """Report each distinct problem that blocks a task."""
     problems: dict[str, Advice] = {}
     with suppress(TesseraError), tessera.open(url) as store:
-        for queue in {*queues, *map(queue_for, queues)} & {known.name for known in store.queues()}:
+        existing = sorted({*queues, *map(queue_for, queues)} & {known.name for known in store.queues()})
+        for blockage in blocked.read(store, existing)[:_BLOCKAGES_MAX]:
+            says = f"blocked: {blocked.summarize(store, blockage)}"
+            problems[says] = Advice("swarm", "act", says, f"run `tessera {shlex.join(blockage.fix)}`")
+        for queue in existing:
             for question in blockers.open_questions(store, queue):
                 says = f"a task is blocked: {blockers.description(question)[1]}"
                 problems[says] = Advice("swarm", "act", says, "fix that; `tessera up` then continues")

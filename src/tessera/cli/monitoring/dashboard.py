@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import shlex
 from collections import Counter
 from collections.abc import Container, Iterator, Sequence
 from itertools import islice
@@ -17,6 +18,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
 from tessera.swarm import blockers
+from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
@@ -105,12 +107,19 @@ class Dashboard(Struct, frozen=True):
         return Group(Text(self.headline), *(section.table() for section in self.sections))
 
 
-def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
-    """Build the dashboard from a store. If `root` is given, include that repository's live agent sessions."""
+def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | None = None) -> Dashboard:
+    """Build the dashboard from a store. If `root` is given, include that repository's live agent sessions.
+
+    A caller that refreshes the dashboard passes the same `monitor` each time.
+    """
     counts, queues = store.counts(), store.queues()
     now_us = instant_us(counts.as_of)
     costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
     questions, blocked, has_more = _open_questions(store)
+    has_parked = any(blockers.kind_of(each) is blockers.Kind.DEPENDENCY for each in blocked)
+    blockages = (monitor or Monitor(store)).read() if has_parked else []
+    blocked = [each for each in blocked if blockers.kind_of(each) is not blockers.Kind.DEPENDENCY]
+    blocked_count = len(blocked) + sum(len(each.task_ids) for each in blockages)
     failures, workers = store.failures(), store.workers()
     stalled = {name: health for name, health in store.health().queues.items() if health.stalled}
     paused = frozenset(queue.name for queue in queues if queue.paused)
@@ -123,6 +132,7 @@ def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
         *_killed(root),
         *_questions(questions[:ROWS_MAX], now_us),
         *islice(_blocked(blocked, now_us), ROWS_MAX),
+        *(_blocked_by_dependency(store, each, now_us) for each in blockages[:ROWS_MAX]),
         *_sessions(idle, waiting=True),
         *islice(_failures(store, failures, now_us), ROWS_MAX),
         *islice(_stalled(stalled), ROWS_MAX),
@@ -142,7 +152,7 @@ def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
         time=time,
         headline=f"{sum(each.leased for each in totals.values())} running, "
         f"{sum(each.ready for each in totals.values())} ready, {unresolved.total()} failed, "
-        f"{f'{len(blocked)} blocked, ' if blocked else ''}"
+        f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
         f"{len(questions)}{'+' if has_more else ''} to answer, "
         f"{costs.total_usd:.2f} USD in 24 h, {time}",
         sections=(
@@ -178,10 +188,24 @@ def _killed(root: Path | None) -> Iterator[Row]:
 def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.Question], bool]:
     """Return the questions to answer, the questions of blocked tasks, and True if there are more."""
     page = store.questions(open=True, limit=ROWS_MAX)
-    if page.next is not None and any(map(blockers.kind_of, page.questions)):
-        page = store.questions(open=True, limit=PAGE_MAX)  # one problem can block many tasks
-    ordinary = [question for question in page.questions if blockers.kind_of(question) is None]
-    return ordinary, list(filter(blockers.kind_of, page.questions)), page.next is not None
+    found, has_more = page.questions, page.next is not None
+    if has_more and any(map(blockers.kind_of, found)):  # one problem can block many tasks
+        found, has_more = list(blockers.all_open_questions(store, None)), False
+    ordinary = [question for question in found if blockers.kind_of(question) is None]
+    return ordinary, list(filter(blockers.kind_of, found)), has_more
+
+
+def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> Row:
+    """Return the row for all tasks that one failed task blocks."""
+    first, command = blockage.question, f"tessera {shlex.join(blockage.fix)}"
+    text = _short(summarize(store, blockage))
+    return Row(
+        f"blocked {first.question_id}",
+        ("blocked", f"{text} ({command})", _age(first.asked_at, now_us), "", first.queue),
+        first.queue,
+        first.task_id,
+        problem=Problem("blocked", text, command, first.queue, first.task_id, len(blockage.task_ids)),
+    )
 
 
 def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:

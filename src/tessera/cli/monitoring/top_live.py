@@ -25,6 +25,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.safe_text import shortened, visible
 from tessera.library import Tessera
+from tessera.swarm.dependencies.blocked import Monitor
 from tessera.swarm.open_session import open_session
 from tessera.swarm.runners.agent_limits import approvals
 from tessera.triage.full_pages import full_page
@@ -42,6 +43,7 @@ class LiveView:
 
     def __init__(self, store: Tessera, first: Dashboard, root: Path | None) -> None:
         self._store, self._dashboard, self._root = store, first, root
+        self._monitor = Monitor(store)
         for size in ("COLUMNS", "LINES"):  # exported sizes would hide a resize
             os.environ.pop(size, None)
         self._console = Console(highlight=False, emoji=False, markup=False)
@@ -113,7 +115,7 @@ class LiveView:
     def _refresh(self) -> None:
         began_us = self._elapsed_us()
         try:
-            self._dashboard = read_dashboard(self._store, self._root)
+            self._dashboard = read_dashboard(self._store, self._root, self._monitor)
             if self._details is not None:
                 self._open()
         except TesseraError as error:

@@ -65,13 +65,18 @@ def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool
         raise click.UsageError("only dead and cancelled tasks can be requeued")
 
     def requeue(task_ids: Sequence[str], change_id: str | None) -> Any:
-        return store.requeue_tasks(
+        result = store.requeue_tasks(
             task_ids,
             change_id=change_id,
             downstream=downstream,
             from_scratch=from_scratch,
             progress=partial(_report_progress, len(task_ids)),
         )
+        if result.requeued and store.questions(open=True, limit=1).questions:
+            from tessera.swarm.dependencies import blocked
+
+            blocked.resume(store)  # workers do this too, but only if they have an admin key
+        return result
 
     _change(store, emit, "requeue", requeue, ("dead",), **selection)
 

@@ -217,7 +217,9 @@ def work(
             effect_classes=effect_classes,
             poll_seconds=poll_seconds,
         )
-        with agent_worker(spec, store, env, warn, reporter, kinds=kinds, breaker=breaker) as runner:
+        with agent_worker(
+            spec, store, env, warn, reporter, kinds=kinds, breaker=breaker, drain=drain
+        ) as runner:
             run_worker(runner, once=once, drain=drain)
     if reporter.result_lost:
         raise click.exceptions.Exit(1)

@@ -11,6 +11,7 @@ from typing import Final
 
 from tessera.core.safe_text import visible
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.dependencies import resolution
 from tessera.swarm.git import provenance
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -36,7 +37,8 @@ def needed_by(context: Context, repository: Repository, base: str) -> list[Work]
     Raise `Blocked` if some of it is not available on this machine.
     """
     lease = context.lease
-    works = [work_in(output_of(context.store, task)) for task in (*lease.dependencies, *lease.children)]
+    tasks = (*resolution.results(context.store, lease), *lease.children)
+    works = [work_in(output_of(context.store, task)) for task in tasks]
     needed = [
         work
         for work in (*works, split_brief(lease.brief)[1])

@@ -9,12 +9,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, ClassVar, Final
 
+import msgspec
+
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.dependencies import resolution
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -155,7 +158,7 @@ class TaskHandler(ABC):
                 prompt = task_prompt.resumed(news)
             else:
                 unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
-                prompt = self._first_prompt(context, saved, [*unfinished, *news])
+                prompt = await asyncio.to_thread(self._first_prompt, context, saved, [*unfinished, *news])
             outcome = await self._run_agent(context, saved, worktree, prompt)
             keep = (self.keeps_worktree or saved.awaits_fallback) and isinstance(outcome, Park | Release)
             return outcome
@@ -201,8 +204,10 @@ class TaskHandler(ABC):
         return await asyncio.to_thread(self._finish, context, saved, worktree, reply)
 
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
+        dependencies = list(resolution.results(context.store, context.lease))
+        lease = msgspec.structs.replace(context.lease, dependencies=dependencies)
         return task_prompt.first(
-            context.lease, context.handover, saved.worktree, self.rules, self._block.prompt, situation
+            lease, context.handover, saved.worktree, self.rules, self._block.prompt, situation
         )
 
     # After the agent has run

@@ -6,12 +6,15 @@ Everything is read from the store, so machines that share the queues come to the
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache, partial
 from typing import Final
 
-from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.swarm import blockers
+from tessera.swarm.dependencies import resolution
+from tessera.swarm.dependencies.blocked import Monitor, tasks_in
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.supervisor.task_status import find_all
 
@@ -27,6 +30,7 @@ class Drain:
         self._runtime = runtime
         self._landings = [landing_tasks.queue_for(queue) for queue in queues]
         self._queues = [*queues, *self._landings]
+        self._monitor = Monitor(store, self._queues)
         self.started_at = store.counts().as_of  # by the store's clock
         self._poll_at_us = 0
         self._blocked_since_us: int | None = None
@@ -53,12 +57,15 @@ class Drain:
         """Return True once only blocked tasks, and tasks that wait for them, have remained for a while.
 
         A retry that is still running may be about to succeed, and a problem from an earlier run may have been
-        fixed. So each blocked task must also have been retried in this run, and released again.
+        fixed. So each blocked task must also have been retried in this run, and released again. There is
+        no such wait if failed dependencies block all tasks, since those are not retried.
         """
         now_us = self._runtime.elapsed_us()
         if now_us < self._poll_at_us:
             return False
         self._poll_at_us = now_us + BLOCKED_POLL_SECONDS * SECOND_US
+        if self._monitor.blocks_everything(self._queues):
+            return True
         blocked = self._only_blocked()
         if not blocked:
             self._blocked_since_us = None
@@ -82,30 +89,39 @@ class Drain:
             for queue in self._queues
             for question in blockers.open_questions(self._store, queue)
         }
-        if not blocked or any(self._store.backlog(queue).parked for queue in self._queues):
+        if not blocked:
             return set()
+        resolve = cache(partial(resolution.resolve, self._store))
         runnable = set()
         for queue in self._queues:
-            for state in ("ready", "leased"):
-                for task in find_all(self._store, queue, state=state):
-                    if task.task_id not in blocked:
+            for state in ("leased", "ready"):
+                for task in tasks_in(self._store, queue, state):
+                    awaited = (each.deciding for each in map(resolve, task.depends_on) if each)
+                    if task.task_id in blocked:
+                        runnable.add(task.task_id)
+                    elif not any(each and each.task_id in blocked for each in awaited):
                         return set()
-                    runnable.add(task.task_id)
-        return runnable
+        return set() if self._awaits_answer() else runnable
+
+    def _awaits_answer(self) -> bool:
+        """Return True if a task is parked for another reason than a dependency that is still failed."""
+        queues = [queue for queue in self._queues if self._store.backlog(queue).parked]
+        found = self._monitor.read() if queues else []
+        blocked = {task_id for each in found for task_id in (*each.task_ids, *each.join_ids)}
+        return any(
+            task.wait_reason == "input" and task.task_id not in blocked
+            for queue in queues
+            for task in find_all(self._store, queue, state="waiting")
+        )
 
     def _waits_for_other_queues(self) -> bool:
         """Return True if a task waits for an unfinished task that this swarm does not work on."""
         waiting: set[str] = set()
         awaited: set[str] = set()
         for queue in self._queues:
-            page = self._store.tasks(queue, "waiting", limit=PAGE_MAX)
-            while True:
-                for task in page.tasks:
-                    waiting.add(task.task_id)
-                    awaited.update(task.depends_on, task.children)
-                if page.next is None:
-                    break
-                page = self._store.tasks(queue, "waiting", limit=PAGE_MAX, after=page.next)
+            for task in tasks_in(self._store, queue, "waiting"):
+                waiting.add(task.task_id)
+                awaited.update(task.depends_on, task.children)
         others = (self._store.task(task_id) for task_id in awaited - waiting - self._still_blocked)
         return any(
             task.queue not in self._queues and task.state in ("ready", "leased", "waiting") for task in others

@@ -9,11 +9,11 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import PAGE_MAX
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Question
 from tessera.swarm import blockers
+from tessera.swarm.dependencies import JOIN_KIND
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.permissions import ALLOW, ALWAYS, ANSWER_SCHEMA, REFUSE
 from tessera.swarm.runners.work import title_of
@@ -47,10 +47,11 @@ class TaskProgress:
         async def watched(lease: Lease, context: Context) -> Any:
             title = shortened(title_of(context.handover.title, lease.brief) or lease.task_id, TITLE_CHARS)
             self._titles[lease.task_id] = title
-            if not any(blockers.kind_of(one) and not one.answered_at for one in context.handover.questions):
-                say(
-                    f"started: {title}{_occasion(lease, is_agent=is_agent)}"
-                )  # a blocked task is retried every few seconds
+            open_kinds = {blockers.kind_of(one) for one in context.handover.questions if not one.answered_at}
+            if open_kinds <= {None, blockers.Kind.DEPENDENCY}:  # a blocked task is retried every few seconds
+                has_only_waited = bool(lease.dependencies) and context.handover.checkpoint is None
+                has_run = lease.attempts > 1 and (self._is_lander or not has_only_waited)
+                say(f"started: {title}{_occasion(lease, is_agent=is_agent, has_run=has_run)}")
             outcome = await handler(lease, context)
             if isinstance(outcome, Release) and not context.stopping:
                 await asyncio.to_thread(self._report_release, lease, title)
@@ -73,7 +74,7 @@ class TaskProgress:
             say(f"{what}: {title} {_failure(report)}")
         elif report.word == reports.LOST:
             say(f"stopped: {title}: {shortened(report.why, REASON_CHARS) or 'its lease has ended'}")
-        elif report.word == reports.DONE and not self._is_lander:
+        elif report.word == reports.DONE and not self._is_lander and lease.kind != JOIN_KIND:
             say(f"finished{' without changes' if is_unchanged else ''}: {title} ({report.seconds:.0f} s)")
 
     def cannot_claim(self, trouble: TesseraError) -> None:
@@ -107,7 +108,7 @@ class OpenQuestions:
     def report_new(self) -> None:
         """Print each such question once."""
         for queue in self._queues:
-            for asked in self._store.questions(queue=queue, open=True, limit=PAGE_MAX).questions:
+            for asked in blockers.all_open_questions(self._store, queue):
                 if (
                     asked.park is None
                     and not blockers.kind_of(asked)
@@ -157,10 +158,10 @@ def _failure(report: Report) -> str:
     return f"({outlook}): {abridged(error)}"
 
 
-def _occasion(lease: Lease, *, is_agent: bool) -> str:
+def _occasion(lease: Lease, *, is_agent: bool, has_run: bool) -> str:
     """Return why a task starts again, or an empty string if this is its first start."""
     if lease.failures:
         return f" (retry {lease.failures})"
-    if lease.attempts > 1:
+    if has_run:
         return " (resumed)" if is_agent else " (restarted)"
     return " (sent back)" if landing_tasks.original_id(lease.task_id) != lease.task_id else ""

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from tessera.library import Tessera
+from tessera.swarm.dependencies import blocked
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.progress import abridged, read_title
 from tessera.swarm.supervisor.task_status import Status, UserTask
@@ -19,7 +20,9 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
     """Yield the failed and blocked tasks with advice, and then one line of counts for each queue."""
     tasks = [task for tasks in by_queue.values() for task in tasks]
     yield from _failures(store, [task for task in tasks if task.status is Status.FAILED], advice)
-    yield from _blocked(store, [task for task in tasks if task.status is Status.BLOCKED], advice)
+    stuck = [task for task in tasks if task.status is Status.BLOCKED]
+    yield from _blocked(store, [task for task in stuck if task.blockage is None], advice)
+    yield from _blocked_by_dependencies(store, stuck, advice)
     if any(task.status is Status.WAITING and task.last.wait_reason == "input" for task in tasks):
         yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
     for queue, queue_tasks in by_queue.items():
@@ -41,6 +44,21 @@ def _failures(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iter
             yield f"  To try again: {advice.command('retry', last.task_id)}"
     if more := len(tasks) - len(recent):
         yield f"{more:,} more have failed. To see why: {advice.command('tasks', 'failures')}"
+
+
+def _blocked_by_dependencies(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
+    found = {task.blockage.question.question_id: task.blockage for task in tasks if task.blockage}
+    largest = sorted(found.values(), key=lambda blockage: -len(blockage.task_ids))[:_PROBLEMS_MAX]
+    for blockage in largest:
+        yield f"blocked: {blocked.summarize(store, blockage)}"
+        if blockage.dependency.retry_id:
+            yield f"  To unblock: {advice.command(*blockage.fix)}"
+    if more := len(found) - len(largest):
+        yield f"{more:,} more failed tasks block others. To see them: {advice.command('status')}"
+    if largest:
+        first, title = largest[0], read_title(store, largest[0].question.task_id)
+        yield f'  To start "{title}" anyway: {advice.command(*first.run_anyway)}'
+        yield f"  To drop it: {advice.command('cancel', first.question.task_id, 'dropped')}"
 
 
 def _blocked(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:

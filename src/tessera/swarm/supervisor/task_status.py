@@ -14,6 +14,7 @@ from typing import Any, Final
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
 from tessera.swarm import blockers
+from tessera.swarm.dependencies import JOIN_KIND, blocked
 from tessera.swarm.landing import outcomes
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.triage.models import FoundTask
@@ -42,6 +43,7 @@ class UserTask:
     last: FoundTask  # the task or landing that decides the status
     status: Status
     reason: str = ""  # why it failed or is blocked
+    blockage: blocked.Blockage | None = None  # set if a failed dependency blocks it
 
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
@@ -73,6 +75,9 @@ class _Snapshot:
             for queue in queues
             for question in blockers.open_questions(store, queue)
         }
+        self._blockages = {
+            task_id: blockage for blockage in blocked.read(store, queues) for task_id in blockage.task_ids
+        }
         self._outcomes = {
             landing.task_id: outcomes.parse(store.results(landing.task_id)[-1].output)
             for landing in find_all(store, landings, state="done", text=_NOT_LANDED)
@@ -82,9 +87,10 @@ class _Snapshot:
         found: list[UserTask] = []
         counted: set[str] = set()
         for task in self._tasks.values():  # oldest first, so a task precedes those that continue it
-            if task.queue == self._queue and task.task_id not in counted:
+            if task.queue == self._queue and task.task_id not in counted and task.kind != JOIN_KIND:
                 ids: list[str] = []
-                found.append(UserTask(ids, *self._follow(task, ids)))
+                last, status, reason = self._follow(task, ids)
+                found.append(UserTask(ids, last, status, reason, self._blockages.get(last.task_id)))
                 counted.update(ids)
         return found
 
@@ -121,6 +127,8 @@ class _Snapshot:
         if task.state == "dead":
             status = Status.FAILED if task.task_id in self._unresolved else Status.DISMISSED
             return task, status, task.last_error or ""
+        if task.task_id in self._blockages:
+            return task, Status.BLOCKED, ""
         if task.task_id in self._problems:
             return task, Status.BLOCKED, self._problems[task.task_id]
         return task, Status.WAITING if task.state == "waiting" else Status.TO_DO, ""

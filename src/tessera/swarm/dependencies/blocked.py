@@ -1,0 +1,170 @@
+"""List and resume the tasks that are blocked by a failed dependency.
+
+Only the direct dependents of a failed task are parked. Everything downstream keeps waiting for them in the
+store, so nothing polls. The question of a parked task names the dependency in its schema, and that
+dependency's current state decides whether the task is still blocked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
+from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.queue.models import Question, QueueCounts, TaskView
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Kind
+from tessera.swarm.dependencies import JOIN_KIND, resolution
+from tessera.swarm.dependencies.resolution import Dependency, State
+from tessera.swarm.supervisor.progress import read_title
+
+RUN: Final = "run"
+RECHECK: Final = "recheck"
+RESUME_INTERVAL_US: Final = SECOND_US
+RESUME_IDLE_FACTOR: Final = 20  # the pause after a search, as a multiple of its duration
+RESUME_PAUSE_US_MAX: Final = 10 * SECOND_US
+
+
+@dataclass
+class Blockage:
+    """A failed task, and the tasks that cannot start because of it."""
+
+    dependency: Dependency
+    question: Question  # of the first task that was parked
+    task_ids: list[str] = field(default_factory=list)  # direct dependents first; without joins
+    join_ids: list[str] = field(default_factory=list)
+
+    @property
+    def run_anyway(self) -> tuple[str, ...]:
+        """The `tessera` arguments that start the first task without its dependency."""
+        return "questions", "answer", self.question.question_id, f'"{RUN}"'
+
+    @property
+    def fix(self) -> tuple[str, ...]:
+        """The `tessera` arguments that unblock the tasks."""
+        retry_id = self.dependency.retry_id
+        return ("retry", retry_id) if retry_id else self.run_anyway
+
+
+def answer_schema(dependency_id: str) -> dict[str, Any]:
+    """Return the schema of the question with which a task is parked."""
+    return {"$comment": blockers.tag(Kind.DEPENDENCY, dependency_id), "enum": [RUN, RECHECK]}
+
+
+def may_run_anyway(questions: Iterable[Question]) -> bool:
+    """Return True if a person has decided that a task starts without its failed dependencies."""
+    return any(blockers.kind_of(asked) is Kind.DEPENDENCY and asked.answer == RUN for asked in questions)
+
+
+def describe(store: Tessera, failed: Dependency) -> str:
+    """Return a text such as 'needs "Add the model", which failed'."""
+    return f'needs "{read_title(store, failed.task_id)}", which {failed.failure}'
+
+
+def summarize(store: Tessera, blockage: Blockage) -> str:
+    """Return one line that names the first blocked task, the number of others, and the failed task."""
+    first, *others = blockage.task_ids or [blockage.question.task_id]
+    also = f" and {len(others):,} more" if others else ""
+    return f"{read_title(store, first)}{also}: {describe(store, blockage.dependency)}"
+
+
+def read(store: Tessera, queues: Sequence[str] | None = None) -> list[Blockage]:
+    """Return what failed dependencies block in some or all queues. Each task is listed once."""
+    parked = [(failed, questions) for failed, questions in _parked(store, queues) if failed is not None]
+    if not parked:
+        return []
+    names = queues or [name for name, counts in store.counts().queues.items() if counts.waiting]
+    waiting = {task.task_id: task for queue in names for task in tasks_in(store, queue, "waiting")}
+    dependents: dict[str, list[str]] = {}
+    for task in waiting.values():
+        for task_id in (*task.depends_on, *task.children):
+            dependents.setdefault(task_id, []).append(task.task_id)
+    seen = {question.task_id for _, questions in parked for question in questions}
+    found: dict[str, Blockage] = {}
+    for failed, questions in parked:
+        blockage = found.setdefault(failed.retry_id or failed.task_id, Blockage(failed, questions[0]))
+        reached = [question.task_id for question in questions if question.task_id in waiting]
+        for task_id in reached:  # grows while it is traversed
+            is_join = waiting[task_id].kind == JOIN_KIND
+            (blockage.join_ids if is_join else blockage.task_ids).append(task_id)
+            new = [each for each in dependents.get(task_id, ()) if each not in seen]
+            seen.update(new)
+            reached += new
+    return list(found.values())
+
+
+def resume(store: Tessera, queues: Sequence[str] | None = None) -> None:
+    """Resume the parked tasks whose dependency has been requeued, as far as the API key may."""
+    with suppress(Forbidden, ScopeDenied):
+        for failed, questions in _parked(store, queues):
+            for question in questions if failed is None else ():
+                with suppress(InvalidState, NotFound):  # another worker or a person was faster
+                    store.answer(question.question_id, RECHECK)
+
+
+def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
+    """Yield all tasks of a queue that are in a state, oldest first."""
+    after = None
+    while True:
+        page = store.tasks(queue, state, limit=PAGE_MAX, after=after)
+        yield from page.tasks
+        if (after := page.next) is None:
+            return
+
+
+class Monitor:
+    """Calls `read` and `resume` for a caller that polls, but only after the task counts have changed."""
+
+    def __init__(self, store: Tessera, queues: Sequence[str] | None = None) -> None:
+        self._store = store
+        self._queues = queues
+        self._found: list[Blockage] = []
+        self._read_at: dict[str, QueueCounts] | None = None
+        self._resumed_at: dict[str, QueueCounts] | None = None
+        self._resume_after_us = 0
+
+    def read(self) -> list[Blockage]:
+        """Return what failed dependencies block."""
+        if (counts := self._store.counts().queues) != self._read_at:
+            self._found, self._read_at = read(self._store, self._queues), counts
+        return self._found
+
+    def blocks_everything(self, queues: Sequence[str]) -> bool:
+        """Return True if the queues have unfinished tasks, and failed dependencies block all of them."""
+        known = self._store.counts().queues
+        counts = [known[queue] for queue in queues if queue in known]
+        if any(each.ready or each.leased for each in counts):
+            return False
+        blocked = sum(len(each.task_ids) + len(each.join_ids) for each in self.read())
+        return 0 < blocked == sum(each.waiting for each in counts)
+
+    def resume_if_due(self, runtime: Runtime) -> None:
+        """Resume the tasks that are no longer blocked. With many parked tasks, do so less often."""
+        started_us = runtime.elapsed_us()
+        if started_us < self._resume_after_us:
+            return
+        self._resume_after_us = started_us + RESUME_INTERVAL_US
+        if (counts := self._store.counts().queues) != self._resumed_at:
+            resume(self._store, self._queues)
+            self._resumed_at = counts
+            pause_us = RESUME_IDLE_FACTOR * (runtime.elapsed_us() - started_us)
+            self._resume_after_us += min(pause_us, RESUME_PAUSE_US_MAX)
+
+
+def _parked(
+    store: Tessera, queues: Sequence[str] | None
+) -> Iterator[tuple[Dependency | None, list[Question]]]:
+    """Yield the questions of parked tasks by dependency. The dependency is None if it no longer blocks."""
+    by_dependency: dict[str, list[Question]] = {}
+    for queue in queues or (None,):
+        for question in blockers.all_open_questions(store, queue):
+            if blockers.kind_of(question) is Kind.DEPENDENCY and not question.timed_out:
+                by_dependency.setdefault(blockers.subject_of(question), []).append(question)
+    for task_id, questions in by_dependency.items():
+        dependency = resolution.resolve(store, task_id) or Dependency(task_id, State.FAILED, failure="failed")
+        yield dependency if dependency.state is State.FAILED else None, questions

@@ -1,0 +1,122 @@
+"""Decide whether a claimed task may start, before a worktree is created or an agent is paid."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
+from typing import Any, Final
+
+from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
+from tessera.core.limits import DAY_SECONDS, SECOND_US
+from tessera.core.timestamps import instant_us
+from tessera.library import Tessera
+from tessera.queue.models import Lease
+from tessera.swarm.dependencies import JOIN_KIND, blocked, resolution
+from tessera.swarm.dependencies.resolution import Dependency, State
+from tessera.swarm.runners import checkpoint
+from tessera.swarm.runners.work import stored_output, title_of, work_in
+from tessera.worker import Context, Park, Release
+from tessera.worker.attempt import Handler
+
+# A postponed task is claimed again after a share of the time that it has waited for so far.
+POSTPONE_SECONDS: Final = 1.0
+POSTPONE_SHARE: Final = 0.1
+POSTPONE_SECONDS_MAX: Final = 30.0
+CLAIMS_PER_SECOND_MAX: Final = 5  # of all tasks that one dependency postpones
+RECHECK_SECONDS: Final = 60  # doubles with each park
+
+
+class Gate:
+    """Postpones or parks the tasks whose dependencies are not ready, and completes joins."""
+
+    def __init__(self, store: Tessera, say: Callable[[str], object], *, has_lander: bool) -> None:
+        """Without `has_lander`, tasks wait only for a landing that is running, since none may ever start."""
+        self._store = store
+        self._say = say
+        self._has_lander = has_lander
+        self._postponed: dict[str, set[str]] = {}  # task ids by dependency
+        self._reported: set[str] = set()  # the ids of failed tasks
+
+    def guard(self, handler: Handler) -> Handler:
+        """Wrap an async handler, so that it receives only the tasks that may start."""
+
+        async def guarded(lease: Lease, context: Context) -> Any:
+            if lease.dependencies or lease.kind == JOIN_KIND:
+                try:
+                    if (outcome := await asyncio.to_thread(self._decide, context)) is not None:
+                        return outcome
+                except (Unavailable, RateLimited):
+                    return Release(POSTPONE_SECONDS)
+            return await handler(lease, context)
+
+        return guarded
+
+    def _decide(self, context: Context) -> Any:
+        """Return the outcome of the lease, or None if the handler should run."""
+        lease, saved = context.lease, checkpoint.read(context.handover.checkpoint)
+        is_paid = saved is not None and saved.failures == lease.failures and (saved.finished or saved.answer)
+        if lease.children or is_paid:
+            return None
+        dependencies = resolution.of_lease(self._store, lease)
+        failed = next((each for each in dependencies if each.state is State.FAILED), None)
+        if failed is not None and not blocked.may_run_anyway(context.handover.questions):
+            return self._block(context, failed)
+        for dependency in dependencies:
+            if self._must_wait_for(dependency):
+                return self._postpone(lease, dependency)
+            self._postponed.pop(dependency.task_id, None)
+        if lease.kind != JOIN_KIND:
+            return None
+        return {
+            resolution.UNLANDED: [each.task_id for each in dependencies if self._is_passed_on(each, lease)]
+        }
+
+    def _must_wait_for(self, dependency: Dependency) -> bool:
+        if dependency.state is State.LANDING and dependency.landing is not None:
+            return self._has_lander or dependency.landing.state == "leased"
+        return dependency.state is State.UNFINISHED
+
+    def _is_passed_on(self, dependency: Dependency, join: Lease) -> bool:
+        """Return True if a direct dependency of a join has work that the join's dependents must merge."""
+        if dependency.task is None or dependency.state not in (State.DONE, State.LANDING):
+            return False
+        if all(dependency.task_id != given.task_id for given in join.dependencies):
+            return False
+        output = stored_output(self._store, dependency.task.task_id)
+        if resolution.is_join(dependency):
+            return bool(output and output.get(resolution.UNLANDED))
+        return work_in(output) is not None
+
+    def _postpone(self, lease: Lease, dependency: Dependency) -> Release:
+        assert dependency.deciding is not None
+        postponed = self._postponed.setdefault(dependency.task_id, set())
+        postponed.add(lease.task_id)
+        waited = (instant_us(lease.claimed_at) - instant_us(dependency.deciding.created_at)) / SECOND_US
+        backoff = min(POSTPONE_SHARE * waited, POSTPONE_SECONDS_MAX)
+        return Release(max(POSTPONE_SECONDS, backoff, len(postponed) / CLAIMS_PER_SECOND_MAX))
+
+    def _block(self, context: Context, failed: Dependency) -> Park | Release:
+        lease, cause = context.lease, blocked.describe(self._store, failed)
+        if lease.parent_id is not None and failed.landing is None:
+            with suppress(Forbidden, ScopeDenied):  # the parent's agent deals with failed subtasks
+                self._store.cancel(lease.task_id, f"It {cause}.")
+                return Release()
+        fix = f" To continue: tessera retry {failed.retry_id}" if failed.retry_id else ""
+        if (failed_id := failed.retry_id or failed.task_id) not in self._reported:
+            self._reported.add(failed_id)
+            title = title_of(context.handover.title, lease.brief) or lease.task_id
+            self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")
+        recheck = None if self._may_resume else min(RECHECK_SECONDS * 2**lease.parks, DAY_SECONDS)
+        question = f'This task {cause}. Answer "{blocked.RUN}" to start it without that work.{fix}'
+        return Park(question, recheck, blocked.answer_schema(failed.task_id))
+
+    @cached_property
+    def _may_resume(self) -> bool:
+        """True if the worker may resume the tasks that it parks. Like listing keys, that needs an admin."""
+        try:
+            self._store.keys_page(limit=1)
+        except (Forbidden, ScopeDenied):
+            return False
+        return True
