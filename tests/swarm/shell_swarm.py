@@ -52,14 +52,12 @@ class Swarm:
         checkout: The checkout in which the swarm runs.
         workspace: The settings of the `[workspace]` section.
         sandbox: The settings of the `[sandbox]` section, or None to leave it out.
-        is_supervised: True to run as under `tessera up`, where tasks wait until their dependencies have landed.
     """
 
     def __init__(self, project: Project) -> None:
         self.checkout = project.path
         self.workspace: dict[str, Any] = {}
         self.sandbox: dict[str, Any] | None = None
-        self.is_supervised = False
         self._project = project
         self._store = project.store
         self._scripts = project.path.with_name("scripts")
@@ -146,7 +144,7 @@ class Swarm:
 
     def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
         fields = {"name": "worker", "repository": str(self.checkout), "queues": [QUEUE]}
-        fields |= {"sandbox": self.sandbox, "is_supervised": self.is_supervised}
+        fields |= {"sandbox": self.sandbox}
         return msgspec.convert(
             {**fields, "agents": agents, "landing": landing, "workspace": self.workspace}, WorkerSpec
         )

@@ -71,8 +71,10 @@ def test_a_chain_of_changes_to_one_file_is_squashed_without_conflicts(project: P
     work(project, "echo b >> log")
     project.store.cancel("land:b", "later")
     land(project, strategy="squash")
+    landing = requeue(project, "land:b")
     work(project, "echo c >> log")
-    project.store.cancel("land:c", "later")
+    for name in (landing, "land:c"):
+        project.store.cancel(name, "later")
 
     for name in ("land:b", "land:c"):
         requeue(project, name)

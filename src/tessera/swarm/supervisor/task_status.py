@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
+from tessera.plans.matching import REPLACED
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import JOIN_KIND, blocked
 from tessera.swarm.landing import outcomes
@@ -78,21 +79,30 @@ class _Snapshot:
         self._blockages = {
             task_id: blockage for blockage in blocked.read(store, queues) for task_id in blockage.task_ids
         }
+        self._replaced = {
+            task.task_id
+            for task in blocked.tasks_in(store, self._queue, "cancelled")
+            if task.cancel_reason == REPLACED
+        }
         self._outcomes = {
             landing.task_id: outcomes.parse(store.results(landing.task_id)[-1].output)
             for landing in find_all(store, landings, state="done", text=_NOT_LANDED)
         }
 
     def user_tasks(self) -> list[UserTask]:
-        found: list[UserTask] = []
-        counted: set[str] = set()
+        found: dict[str, UserTask] = {}  # by the deciding task
+        counted = set(self._replaced)
         for task in self._tasks.values():  # oldest first, so a task precedes those that continue it
             if task.queue == self._queue and task.task_id not in counted and task.kind != JOIN_KIND:
                 ids: list[str] = []
                 last, status, reason = self._follow(task, ids)
-                found.append(UserTask(ids, last, status, reason, self._blockages.get(last.task_id)))
+                if last.task_id in found:  # `requeued_as` skips the earlier of several requeues
+                    found[last.task_id].task_ids.append(task.task_id)
+                else:
+                    blockage = self._blockages.get(last.task_id)
+                    found[last.task_id] = UserTask(ids, last, status, reason, blockage)
                 counted.update(ids)
-        return found
+        return list(found.values())
 
     def _follow(self, task: FoundTask, ids: list[str]) -> tuple[FoundTask, Status, str]:
         """Return the deciding task, the status and the reason. Add the tasks on the way to `ids`."""
