@@ -175,9 +175,9 @@ def test_work_that_builds_on_another_branch_needs_approval(project: Project, cli
     project.commit("unfinished", "Not for main.")
     finished(project, cli)
     project.git("switch", "--quiet", "main")
-    project.store.cancel("land:a", "Not wanted.")
     project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", depends_on=["a"])
     cli.run(*PLAIN, "touch", "b.txt")
+    project.store.cancel("land:a", "Not wanted.")
     assert "Change unfinished" in cli.run(*LAND)
     assert not project.holds("main:unfinished")
 
