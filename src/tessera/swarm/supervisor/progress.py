@@ -136,7 +136,7 @@ def read_title(store: Tessera, task_id: str) -> str:
             title = task.title.removeprefix(
                 landing_tasks.TITLE_PREFIX if task.kind == landing_tasks.KIND else ""
             )
-            return shortened(title_of(title, store.task(task_id).brief), TITLE_CHARS)
+            return shortened(title_of(title, store.task(task_id).brief) or task_id, TITLE_CHARS)
     return task_id
 
 
