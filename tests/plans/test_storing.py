@@ -12,6 +12,7 @@ import tessera
 from tessera import Tessera
 from tessera.core.errors import Unavailable
 from tessera.plans import preview, reading, storing, tasks
+from tessera.swarm.supervisor import task_status
 from tests.plans.test_graph import phases
 
 
@@ -94,6 +95,8 @@ def test_edits_reach_tasks_that_have_not_started(lists: Lists) -> None:
     assert lists.up(edited) == {"queued": 5}
     assert lists.work() == list("BECD")
     assert lists.up(edited) == {"queued": 1, "done": 4}
+    lists.store.define_queue("q.landing")
+    assert len(task_status.of_queue(lists.store, "q")) == 5  # without the versions that were replaced
 
 
 def test_removing_a_failed_dependency_frees_a_parked_task(lists: Lists) -> None:

@@ -8,7 +8,8 @@ import pytest
 
 import tessera
 from tessera.cli.monitoring.dashboard import read_dashboard
-from tessera.swarm.dependencies import JOIN_KIND, blocked
+from tessera.plans import JOIN_KIND
+from tessera.swarm.dependencies import blocked
 from tessera.swarm.dependencies.gate import Gate
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.supervisor import drain, summary, task_status

@@ -16,7 +16,6 @@ from tessera.plans.identity import Source
 from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskView
 
-REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
 _OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
 _GENERATED_PREFIX: Final = "t_"
 _REMOVED: Final = "removed by retention"  # in the error for a task of which only the id remains

@@ -14,9 +14,9 @@ from typing import Final
 
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
-from tessera.plans import identity, matching
+from tessera.plans import JOIN_KIND, REPLACED, identity, matching
 from tessera.plans.model import Item, Remark
-from tessera.plans.tasks import JOIN_KIND, JOIN_PREFIX, PlannedTask
+from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
 from tessera.queue.models import TaskView
 
 _UNSTARTED: Final = ("ready", "waiting")
@@ -137,7 +137,7 @@ class _Changes:
         if old is None or old.state == "done":
             return Status.DONE
         if old.state == "cancelled":
-            return Status.REPLACED if old.cancel_reason == matching.REPLACED else Status.CANCELLED
+            return Status.REPLACED if old.cancel_reason == REPLACED else Status.CANCELLED
         if old.state == "dead":
             _warn(task, f"failed earlier. To retry it: tessera requeue {old.task_id}")
             return Status.FAILED
@@ -202,7 +202,7 @@ class _Changes:
             if task.task_id in self._replaced or is_obsolete_join:
                 obsolete[task.task_id] = None
         if obsolete:
-            self._store.cancel_tasks(list(reversed(obsolete)), matching.REPLACED)
+            self._store.cancel_tasks(list(reversed(obsolete)), REPLACED)
 
 
 def _warn(task: PlannedTask, text: str) -> None:

@@ -10,12 +10,11 @@ import msgspec
 from tessera.core import decoding_errors
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX, PRIORITY_MAX
-from tessera.plans import graph, identity, references
+from tessera.plans import JOIN_KIND, graph, identity, references
 from tessera.plans.model import Item, Plan
 from tessera.queue.models import TaskSpec
 from tessera.queue.titles import TITLE_CHARS
 
-JOIN_KIND: Final = "tessera.join"  # a task without work, which a swarm completes without an agent
 JOIN_PREFIX: Final = "join-"
 CONTEXT_CHARS_MAX: Final = 4_000  # of the parents' bodies, which are copied into the brief of each part
 _NAME_CHARS_MAX: Final = 200  # of a heading or a parent's title

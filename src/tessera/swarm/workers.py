@@ -10,7 +10,8 @@ from typing import Final, Protocol
 
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
-from tessera.swarm.dependencies import JOIN_KIND, blocked
+from tessera.plans import JOIN_KIND
+from tessera.swarm.dependencies import blocked
 from tessera.swarm.dependencies.gate import Gate
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import tasks as landing_tasks

@@ -3,8 +3,3 @@
 The store makes a task ready when its dependencies have ended in any way. Workers on a repository are
 stricter: they postpone a task while a dependency is landing, and park it if a dependency has failed.
 """
-
-from typing import Final
-
-# A task that only waits for others, so that a task can depend on more tasks than the store allows.
-JOIN_KIND: Final = "tessera.join"

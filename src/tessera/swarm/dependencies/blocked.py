@@ -16,10 +16,11 @@ from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
+from tessera.plans import JOIN_KIND
 from tessera.queue.models import Question, QueueCounts, TaskView
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Kind
-from tessera.swarm.dependencies import JOIN_KIND, resolution
+from tessera.swarm.dependencies import resolution
 from tessera.swarm.dependencies.resolution import Dependency, State
 from tessera.swarm.supervisor.progress import read_title
 

@@ -12,8 +12,9 @@ from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
+from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease
-from tessera.swarm.dependencies import JOIN_KIND, blocked, resolution
+from tessera.swarm.dependencies import blocked, resolution
 from tessera.swarm.dependencies.resolution import Dependency, State
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.work import stored_output, title_of, work_in

@@ -9,8 +9,8 @@ from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.library import Tessera
+from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease, Outcome, TaskView
-from tessera.swarm.dependencies import JOIN_KIND
 from tessera.swarm.landing import outcomes
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.work import stored_output

@@ -11,9 +11,9 @@ from typing import Any, Final
 from tessera.core.errors import TesseraError
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
+from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease, Question
 from tessera.swarm import blockers
-from tessera.swarm.dependencies import JOIN_KIND
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.permissions import ALLOW, ALWAYS, ANSWER_SCHEMA, REFUSE
 from tessera.swarm.runners.work import title_of

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
-from tessera.plans.matching import REPLACED
+from tessera.plans import JOIN_KIND, REPLACED
 from tessera.swarm import blockers
-from tessera.swarm.dependencies import JOIN_KIND, blocked
+from tessera.swarm.dependencies import blocked
 from tessera.swarm.landing import outcomes
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.triage.models import FoundTask
