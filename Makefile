@@ -3,7 +3,8 @@
 .PHONY: help demo quick test system-programs tmux git-filters cargo bubblewrap postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
 	test-conventions test-packages test-backends test-slow suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
-PYTHON ?= python3
+# Prefer the system's Python if it is new enough. It is an optimized build, unlike pyenv's default.
+PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, tomllib; print("/usr/bin/python3")' 2> /dev/null || echo python3)
 BIN := .venv/bin
 BACKEND ?= store
 # Tests start hundreds of processes, which would each recompile their modules without bytecode caching.
