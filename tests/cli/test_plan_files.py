@@ -60,6 +60,9 @@ def test_records_keep_their_briefs(cli, store) -> None:
     assert briefs(json.dumps(issues), warning="pass --format github") == issues
     assert len(briefs(json.dumps(issues), "--format", "github", warning="1 skipped")) == 1
     assert len(briefs(BEADS, "--format", "records")) == 3
+    assert [brief["issue_type"] for brief in briefs(BEADS, warning="1 skipped")] == ["task", "task"]
+    linear = "ID,Team,Title,Status,Estimate\nA-1,Core,Sand,Todo,3\n"
+    assert [brief["Estimate"] for brief in briefs(linear, warning="1 new")] == ["3"]
     assert briefs('{"jobs": [{"n": 1}]}', warning="jq '.jobs'") == [{"jobs": [{"n": 1}]}]
     assert briefs('{"brief": {}, "priority": "high"}') == [{}]
 

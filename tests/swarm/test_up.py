@@ -366,7 +366,9 @@ def test_tasks_start_in_list_order(project: Project, cli: InProcess, tmp_path: P
     steps = [f"Step {number}" for number in range(1, 5)]
     project.commit("swarm.toml", f"[[agents]]\ncommand = 'grep -m 1 -o \"Step .\" >> {tmp_path}/order'")
     project.store.define_queue("tasks")
-    earlier = project.store.enqueue(queue="tasks", kind="task", brief={"do": "Step 0"}, task_id="do-" + "0" * 12)
+    earlier = project.store.enqueue(
+        queue="tasks", kind="task", brief={"do": "Step 0"}, task_id="do-" + "0" * 12
+    )
     (tmp_path / "tasks.txt").write_text("\n".join(steps))
 
     output = cli.run("up", str(tmp_path / "tasks.txt"), "--drain")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -38,6 +39,7 @@ class Item:
     alone: list[str] = field(default_factory=list)
     effect_class: str | None = None
     box: int | None = None  # the column of the character inside its `[ ]`, if it has a checkbox
+    record: Mapping[str, object] = field(default_factory=dict)  # its row or object in an export
 
     @property
     def is_open(self) -> bool:

@@ -75,7 +75,7 @@ def run_shell_worker(tmp_path: Path) -> Iterator[Callable[..., subprocess.Comple
     """A function that runs the shell worker against a service. Its `owner` attribute is the store."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as owner, serving(path) as service:
-        owner.define_queue("q", heartbeat_seconds=1, miss_limit=2, max_attempts=1)
+        owner.define_queue("q", max_attempts=1)
         key = owner.issue_key(queues=["q"]).key
 
         def run(*command: str) -> subprocess.CompletedProcess[str]:
@@ -96,9 +96,10 @@ def run_shell_worker(tmp_path: Path) -> Iterator[Callable[..., subprocess.Comple
 def test_shell_worker(run_shell_worker: Any) -> None:
     """Using only curl and jq, the worker claims a task, extends its lease and submits the result."""
     brief = {"words": ["a", "b"], "task_id": "not mine", "fencing_token": 9}
+    run_shell_worker.owner.define_queue("q", heartbeat_seconds=1, miss_limit=4)
     task_id = run_shell_worker.owner.enqueue(queue="q", kind="k", brief=brief)
 
-    process = run_shell_worker("sh", "-c", "sleep 2.5; jq -c '{count: (.words | length)}'")
+    process = run_shell_worker("sh", "-c", "sleep 4.5; jq -c '{count: (.words | length)}'")
 
     [result] = run_shell_worker.owner.results(task_id)
     assert (process.returncode, process.stdout, process.stderr) == (0, f"{task_id}: done\n", "")

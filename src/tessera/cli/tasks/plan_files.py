@@ -79,6 +79,8 @@ def enqueue(
             f"{join.item.place}: {join.item.label} waits for more tasks than a task can depend on. "
             "Split the plan, or run it with `tessera up`"
         )
+    for task in planned:  # workers may rely on an export's fields being in the brief
+        task.request["brief"] = {**task.item.record, **task.request["brief"]}
     if dry_run:
         counts = storing.compare(store, planned, defaults["queue"])
         if options.wants_json():

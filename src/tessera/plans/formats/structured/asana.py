@@ -41,6 +41,7 @@ def read(rows: Iterable[Row]) -> Plan:
             key=row.text("task_id", "gid") or None,
             body=row.text("notes", "description"),
             skipped=_skipped(builder, row),
+            record=row.record,
             parent=parent,
         )
         if not item.skipped:

@@ -53,6 +53,7 @@ def _entry(builder: Builder, issue: Record) -> Entry:
         key=issue.text("id") or None,
         body=body(issue.text("description"), issue.sections("design", "acceptance_criteria", "notes")),
         skipped=_skipped(builder, issue),
+        record=dict(issue),
     )
     priority = issue.text("priority")
     if not item.skipped:

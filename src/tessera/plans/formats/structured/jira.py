@@ -51,6 +51,7 @@ def read(rows: Iterable[Row]) -> Plan:
             key=key or number or None,
             body=body(row.text("description"), [("Acceptance criteria", criteria)]),
             skipped=_skipped(builder, row),
+            record=row.record,
         )
         if not item.skipped:
             item.priority = builder.priority(row.place, row.text("priority"))

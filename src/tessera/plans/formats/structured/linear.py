@@ -34,6 +34,7 @@ def read(rows: Iterable[Row]) -> Plan:
             key=row.text("id") or None,
             body=row.text("description"),
             skipped=_skipped(builder, row),
+            record=row.record,
         )
         if not item.skipped:
             priority = row.text("priority")

@@ -26,6 +26,7 @@ class Header(NamedTuple):
     separator: str
     number: int
     names: list[str]  # normalized, such as `issue_key`
+    written: list[str]
 
 
 class Row(NamedTuple):
@@ -33,6 +34,7 @@ class Row(NamedTuple):
 
     place: Place
     cells: dict[str, list[str]]
+    record: dict[str, str]  # by column name as written
 
     def text(self, *names: str) -> str:
         """Return the first value in these columns, or "" if they are empty."""
@@ -57,7 +59,7 @@ def header(text: str, matches: Callable[[set[str]], bool]) -> Header | None:
             names = [*map(_name, cells)]
             if matches(set(names)):
                 is_markdown = separator == "|" and _TABLE_RULE.match("".join(lines[number : number + 1]))
-                return None if is_markdown else Header(separator, number, names)
+                return None if is_markdown else Header(separator, number, names, cells)
             if cells and _MARKDOWN.match(cells[0]):
                 break
     return None
@@ -78,8 +80,10 @@ def rows(text: str, file: str, head: Header) -> Iterator[Row]:
             for name, cell in zip(head.names, cells, strict=False):
                 if cell := cell.strip():
                     named.setdefault(name, []).append(cell.replace("\r\n", "\n").replace("\r", "\n"))
-            if named and number > head.number and [*map(_name, cells[:3])] != head.names[:3]:
-                yield Row(place, named)  # exports that were joined repeat their header
+            is_header = [*map(_name, cells[:3])] == head.names[:3]  # joined exports repeat their header
+            if named and number > head.number and not is_header:
+                record = {name: cell for name, cell in zip(head.written, cells, strict=False) if cell}
+                yield Row(place, named, record)
             place = Place(file, reader.line_num + 1)
     except csv.Error as error:
         raise InvalidRequest(f"{place}: invalid CSV: {error}: check for a missing quote") from None
