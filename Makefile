@@ -165,6 +165,7 @@ bench: bench-peers tmux agent-programs  ## measure what docs/performance.md clai
 	$(BIN)/python -m benchmarks.idle_swarm
 	$(BIN)/python -m benchmarks.merge_queue
 	$(BIN)/python -m benchmarks.sandbox
+	$(BIN)/python -m benchmarks.plans
 	$(BIN)/python -m benchmarks.messages .
 	$(BIN)/python -m benchmarks.enqueue_files
 

@@ -14,6 +14,8 @@ LONG_ONES = (
     "system/operations/test_every_operation.py",
     "upkeep/test_deaths.py",
     "system/agents/test_swarm.py",
+    "system/agents/test_sandbox.py",
+    "system/agents/test_swarm_beside_mcp.py",
     "system/agents/test_wakes_codex.py",
     "system/agents/test_wakes_claude.py",
     "system/repository/test_doc_examples.py",

@@ -63,7 +63,9 @@ def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
         elif item.is_open and source.id not in recorded and stored.is_taken(source.id):
             found[item] = source.id
     missing = {item: source for item, source in sources.items() if item.is_open and item not in found}
-    found |= _moved(plan, missing, list(unclaimed.values()))
+    # In a tracker's export, another key is another issue, even if it has the same title.
+    movable = {item: source for item, source in missing.items() if not (plan.is_excerpt and item.key)}
+    found |= _moved(plan, movable, list(unclaimed.values()))
     found |= _legacy(plan, [item for item in missing if item not in found], stored)
     return {item: task_id for item, task_id in found.items() if item.is_open}
 
