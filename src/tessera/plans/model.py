@@ -69,6 +69,7 @@ class Plan:
     remarks: list[Remark] = field(default_factory=list)
     is_sequential: bool = False  # each item waits for the one before it
     is_excerpt: bool = False  # an export, whose references may lead to items outside it
+    unordered_steps: Place | None = None  # the start of numbered tasks for which the file states no order
     # Filled in by `reading`: the whole file, and the format and encoding if the user chose them.
     text: str = field(default="", repr=False)
     given_format: str | None = None

@@ -36,6 +36,8 @@ def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = Non
     stack = [(item, 0) for item in parts.get(None, ())]
     while stack:
         item, depth = stack.pop()
+        if item.is_group and item.after and not item.skipped and item not in parts:
+            continue  # it only marks the end of a phase
         if not depth and item.headings != headings:
             headings = item.headings
             lines += [" > ".join(text[:_TITLE_CHARS_MAX] for text in headings) or "(no heading)"]
@@ -55,8 +57,18 @@ def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = Non
     return "\n".join(map(visible, lines))
 
 
-def summary(file: str, plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = None) -> str:
-    """Return a line that counts the new, finished and skipped tasks. If there are none, it says why."""
+def summary(
+    file: str,
+    plan: Plan,
+    planned: Sequence[PlannedTask],
+    counts: Counts | None = None,
+    *,
+    advise: bool = False,
+) -> str:
+    """Return a line that counts the new, finished and skipped tasks. If there are none, it says why.
+
+    It also says if several tasks can start at once. With `advise`, it then names `--sequential`.
+    """
     totals = counts.totals if counts else Counter(Status.NEW for task in planned if not task.is_join)
     skipped = Counter(item.skipped for item in plan.items if item.skipped and not item.is_group)
     numbers = [
@@ -65,6 +77,10 @@ def summary(file: str, plan: Plan, planned: Sequence[PlannedTask], counts: Count
         if totals[status] or status in (Status.NEW, Status.DONE)
     ]
     line = f"tasks from {file} ({plan.format}): {', '.join(numbers)}, {skipped.total():,} skipped"
+    unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) is not Status.DONE]
+    if (free := sum("depends_on" not in task.request for task in unfinished)) > 1:
+        line += f"; {free:,} may run at the same time"
+        line += " (--sequential runs them in order)" if advise else ""
     if planned:
         return visible(line)
     reasons = ", ".join(f"{count:,} {reason}" for reason, count in skipped.most_common(_NAMED_MAX))

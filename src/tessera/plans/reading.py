@@ -65,11 +65,13 @@ def _check_format(format: str | None) -> None:
 
 def _read_directory(path: Path, format: str | None, encoding: str | None) -> Plan:
     directory = next(filter(Path.is_dir, (path / "backlog" / "tasks", path / "tasks")), path)
-    files = sorted(file for file in directory.iterdir() if file.suffix.lower() == ".md" and file.is_file())
+    files = _markdown_files(directory)
     if (listed := path / "tasks.md") in files:  # a feature of spec-kit, Kiro or OpenSpec
         return read(listed, format, encoding)
     if not files:
         raise InvalidRequest(f"{directory}: this directory has no Markdown files. Name the plan's file")
+    if directory.name == "tasks" and (completed := directory.with_name("completed")).is_dir():
+        files += _markdown_files(completed)  # open tasks can depend on these
     texts, remaining = [], BYTES_MAX
     for file in files:
         data = _bytes_of(file, remaining)
@@ -79,6 +81,10 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
     if format not in (None, plan.format):
         raise InvalidRequest(f"{path}: a directory cannot be read as {format}. Name the plan's file")
     return plan
+
+
+def _markdown_files(directory: Path) -> list[Path]:
+    return sorted(file for file in directory.iterdir() if file.suffix.lower() == ".md" and file.is_file())
 
 
 def _bytes_of(path: Path, bytes_max: int) -> bytes:

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from tessera.core.errors import InvalidRequest
+from tessera.plans import vocabulary
 from tessera.plans.model import DONE, Item, Plan, Remark
 
 
@@ -35,6 +36,29 @@ def resolve(plan: Plan) -> dict[Item, list[Item]]:
             elif item in unfinished:
                 plan.remarks.append(_unresolved(plan, item, str(reference), found))
     return resolved
+
+
+def hold_dependents(plan: Plan) -> None:
+    """Skip the items that wait for deferred or blocked work, which no task is going to do."""
+    held = [item for item in plan.items if item.skipped in vocabulary.HELD]
+    if not held:
+        return
+    index = _Index(plan)
+    parents = {item.parent for item in plan.items}
+    waiting: dict[Item | None, list[Item]] = defaultdict(list)
+    for item in plan.items:
+        if item.is_group and item not in parents:
+            continue  # it only marks the end of a phase
+        waiting[item.parent].append(item)
+        for reference in item.after:
+            found = [reference] if isinstance(reference, Item) else index.find(reference)
+            if len(found) == 1:
+                waiting[found[0]].append(item)
+    for item in held:  # the list grows
+        for other in waiting[item]:
+            if not other.skipped:
+                other.skipped = f"held back by {item.label}"
+                held.append(other)
 
 
 def ancestors(item: Item, count_max: int = 32) -> Iterator[Item]:

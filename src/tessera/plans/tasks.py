@@ -11,7 +11,7 @@ from tessera.core import decoding_errors
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX, PRIORITY_MAX
 from tessera.plans import JOIN_KIND, graph, identity, references
-from tessera.plans.model import Item, Plan
+from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskSpec
 from tessera.queue.titles import TITLE_CHARS
 
@@ -54,6 +54,12 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
         if depends_on:
             request["depends_on"] = depends_on
         planned[step] = PlannedTask(plan, item, task_id, request, step.is_join)
+    if plan.unordered_steps and not plan.is_sequential:
+        text = (
+            "These tasks are numbered, but may run at the same time. "
+            "Add the line <!-- sequential --> to run them in order, or <!-- parallel --> to confirm this."
+        )
+        plan.remarks.append(Remark(plan.unordered_steps, text, is_warning=True))
     return list(planned.values())
 
 

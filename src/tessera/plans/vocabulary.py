@@ -11,6 +11,7 @@ OPEN: Final = "open"
 DEFERRED: Final = "deferred"
 BLOCKED: Final = "marked as blocked"
 IN_REVIEW: Final = "in review"
+HELD: Final = (DEFERRED, BLOCKED)  # states that also hold back the items that depend on them
 
 _STATE_WORDS: Final = {
     OPEN: "open, opened, reopened, new, to do, todo, to dos, todos, pending, backlog, product backlog, "
@@ -36,7 +37,7 @@ _STATE_WORDS: Final = {
 }
 _STATES: Final = {word: state for state, words in _STATE_WORDS.items() for word in words.split(", ")}
 _QUALIFIERS: Final = frozenset(
-    {"not", "be", "get", "almost", "nearly", "partly", "partially", "half", "nicht"}
+    {"not", "be", "get", "almost", "nearly", "partly", "partially", "half", "longer", "nicht"}
 )
 _PRIORITY_WORDS: Final = {
     3: "blocker",
@@ -55,13 +56,12 @@ def state_of(name: str) -> str | None:
 
 
 def likely_state_of(name: str) -> str | None:
-    """Guess whether a longer name, such as "Done in May" or "Sprint 3 - Shipped", means done or dropped."""
+    """Guess why items are skipped from a longer name, such as "Done in May" or "Blocked by legal"."""
     words = _words(name).split()
     if not words or not _QUALIFIERS.isdisjoint(words):
         return None
-    return next(
-        (state for state in map(_STATES.get, (words[0], words[-1])) if state in (DONE, DROPPED)), None
-    )
+    ends = (words[0], " ".join(words[:2]), words[-1])
+    return next((state for state in map(_STATES.get, ends) if state in (DONE, DROPPED, *HELD)), None)
 
 
 def priority_of(name: str) -> int | None:

@@ -52,7 +52,7 @@ class PlanFile:
         except TesseraError as error:
             click.echo(f"warning: all tasks are shown as new, because the store is unavailable: {error}")
         lines = [preview.tree(self._plan, self.tasks, counts), *(_unlisted(counts, advice) if counts else ())]
-        lines.append(preview.summary(str(self._path), self._plan, self.tasks, counts))
+        lines.append(preview.summary(str(self._path), self._plan, self.tasks, counts, advise=True))
         click.echo("\n".join(filter(None, lines)))
 
     def store(self, store: Tessera, advice: Advice, say: Callable[[str], object]) -> None:

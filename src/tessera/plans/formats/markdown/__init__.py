@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Final
 
@@ -22,7 +23,8 @@ from tessera.plans.formats.markdown import (
 from tessera.plans.formats.markdown.backlog import read_directory
 from tessera.plans.formats.markdown.document import Document
 from tessera.plans.formats.markdown.outline import parse
-from tessera.plans.model import Plan
+from tessera.plans.model import Place, Plan
+from tessera.plans.references import hold_dependents
 
 __all__ = ["FORMATS", "read", "read_directory"]
 
@@ -35,6 +37,7 @@ _READERS: Final[dict[str, tuple[Callable[[Document], bool], Callable[[Document],
     )
 }
 FORMATS: Final = tuple(_READERS)
+_NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
 
 
 def read(text: str, file: str, format: str | None = None) -> Plan:
@@ -52,7 +55,21 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
     plan = _READERS[name][1](document)
     if name != backlog.NAME:
         plan.remarks += document.remarks
-    if document.is_sequential is not None:
+    hold_dependents(plan)
+    if document.is_sequential is None:
+        plan.unordered_steps = _unordered_steps(document, plan)
+    else:
         plan.is_sequential = document.is_sequential
     plan.remarks.sort(key=lambda remark: remark.place.line)
     return plan
+
+
+def _unordered_steps(document: Document, plan: Plan) -> Place | None:
+    """Return the place of the first numbered task, if there are several and none has a dependency."""
+    numbered = {document.place(entry.line) for entry in document.entries if entry.marker[:1].isdigit()}
+    found = [
+        item
+        for item in plan.items
+        if item.is_open and (item.place in numbered or _NUMBERED.match(item.title))
+    ]
+    return found[0].place if len(found) > 1 and not any(item.after for item in found) else None

@@ -8,7 +8,7 @@ from pathlib import PurePath
 from typing import Any, Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.plans import settings
+from tessera.plans import references, settings
 from tessera.plans.formats.markdown import front_matter, marks
 from tessera.plans.formats.markdown.document import Document, split_lines
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
@@ -45,6 +45,7 @@ def read_directory(files: list[tuple[str, str]]) -> Plan:
             remarks.append(Remark(Place(name, 1), text, is_warning=PurePath(name).stem.lower() != "readme"))
     plan = _plan(tasks)
     plan.remarks += remarks
+    references.hold_dependents(plan)
     return plan
 
 

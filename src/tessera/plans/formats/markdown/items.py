@@ -13,6 +13,7 @@ from tessera.plans import settings
 from tessera.plans.formats.markdown import marks, references
 from tessera.plans.formats.markdown.document import Document, Entry
 from tessera.plans.model import DONE, DROPPED, Item
+from tessera.plans.vocabulary import DEFERRED
 
 _WORD: Final = re.compile(r"\w")
 _of_heading: Final = lru_cache(maxsize=64)(marks.of_heading)
@@ -33,6 +34,8 @@ def of_boxes(document: Document, of_box: Callable[[str], str | None] = marks.of_
             item.skipped = _why_skipped(document, entry, item, of_box(entry.mark))
         elif _of_heading(item.title) == DROPPED or marks.is_struck(item.title):
             item.skipped = DROPPED
+        elif _of_heading(item.title) == DEFERRED:
+            item.skipped = DEFERRED
     return items
 
 
@@ -62,7 +65,7 @@ def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Ite
 
 
 def under_heading(item: Item) -> str | None:
-    """Return `DONE` or `DROPPED` if one of an item's headings says so."""
+    """Return why an item is skipped, if one of its headings says so."""
     return next(filter(None, map(_of_heading, item.headings)), None)
 
 

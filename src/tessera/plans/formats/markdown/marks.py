@@ -12,11 +12,19 @@ _TICKS: Final = "✅✔✓☑☒🗹"
 _FINISHED: Final = r"done|completed?|finished|shipped|released|implemented|fixed|resolved|closed|merged"
 _ABANDONED: Final = (
     r"(?:won t|wont|will not) (?:do|fix|implement)|wontfix|not (?:doing|planned|needed)|cancell?ed|dropped|"
-    r"rejected|abandoned|obsolete|out of scope|non goals|archived?|skipped|superseded|duplicate|deferred"
+    r"rejected|abandoned|obsolete|out of scope|non goals|archived?|skipped|superseded|duplicate|declined"
 )
-_SUFFIX: Final = r"(?: (?:tasks|items|work|features|issues|recently|today|so far|for now))?(?: v?\d[\d ]*)?"
+_EXCLUDED: Final = (
+    r"(?:explicitly |currently |things |features )?(?:out(?:side)? of scope|non ?goals?|anti goals?|no plans|"
+    r"not (?:in|on|part of) (?:the |this )?(?:plans?|scope|roadmap)|not (?:planned|doing|to do)|"
+    r"(?:what )?(?:we )?(?:re not|are not|won t|will not) (?:do|doing|build|building|be implemented))"
+    r"(?: (?:for|in|of|and|yet|future)\b.*)?"
+)
+_NOUNS: Final = "tasks|items|work|features|issues|ideas|proposals|alternatives|approaches"
+_SUFFIX: Final = rf"(?: (?:{_NOUNS}|recently|today|so far|for now))?(?: v?\d[\d ]*)?"
 _DONE_HEADING: Final = re.compile(rf"(?:\d+ )*(?:recently |already |what s )?(?:{_FINISHED}){_SUFFIX}")
-_DROPPED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:{_ABANDONED}){_SUFFIX}")
+_DROPPED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:{_ABANDONED}|{_EXCLUDED}){_SUFFIX}")
+_DEFERRED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:deferred|postponed|on hold|paused){_SUFFIX}")
 _REMARK: Final = re.compile(r"[(:;,.\u2013\u2014]| - | (?:in|on|to|by) ")  # starts a note after a status
 _DONE_TAG: Final = re.compile(
     rf"^(?:\*\*)?(?:[{_TICKS}]|:white_check_mark:|:heavy_check_mark:|DONE\b|"
@@ -50,12 +58,14 @@ def of_text(text: str) -> str | None:
 
 
 def of_heading(title: str) -> str | None:
-    """Return `DONE` or `DROPPED` for a heading such as "Done" or "Out of scope"."""
+    """Return why the items below a heading such as "Done", "Out of scope" or "Deferred" are skipped."""
     name = words(_ASIDE.sub("", title))
     if _DONE_HEADING.fullmatch(name):
         return DONE
     if _DROPPED_HEADING.fullmatch(name):
         return DROPPED
+    if _DEFERRED_HEADING.fullmatch(name):
+        return vocabulary.DEFERRED
     return DONE if vocabulary.state_of(name) == DONE else None
 
 
@@ -82,5 +92,7 @@ def _state(status: str) -> str | None:
         return vocabulary.OPEN
     if words(status) in ("x", "y", "yes", "true", "100", "verified"):
         return DONE
+    if status.strip("\ufe0f ") in ("💤", "⏸"):
+        return vocabulary.DEFERRED
     state = vocabulary.state_of(status) or vocabulary.state_of(_REMARK.split(status, 1)[0])
     return state or of_heading(status) or of_text(status)

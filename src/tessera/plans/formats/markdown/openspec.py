@@ -24,8 +24,4 @@ def matches(document: Document) -> bool:
 
 def read(document: Document) -> Plan:
     """Return the checkboxes, which start in the file's order and do not wait for each other."""
-    if document.is_sequential is None:
-        document.remark(
-            0, "OpenSpec states no dependencies. Add <!-- sequential --> to run one task at a time."
-        )
     return replace(checklist.read(document), format=NAME)

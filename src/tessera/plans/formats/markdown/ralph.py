@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import Final
 
 from tessera.plans.formats.markdown import checklist, marks
 from tessera.plans.formats.markdown.document import Document
-from tessera.plans.model import Plan
+from tessera.plans.model import Item, Plan
 
 NAME: Final = "ralph-fix-plan"
+_PHASE: Final = re.compile(r"\W*+(?:phase|stage|milestone|sprint) \d", re.I)
 
 
 def matches(document: Document) -> bool:
@@ -30,4 +32,27 @@ def read(document: Document) -> Plan:
     }
     for item in plan.items:
         item.priority = next((priorities[title] for title in item.headings[::-1] if title in priorities), 0)
+    phases: dict[tuple[str, ...], list[Item]] = {}
+    has_priorities = False
+    for item in plan.items:
+        if depth := next((at for at, title in enumerate(item.headings, 1) if _PHASE.match(title)), 0):
+            phases.setdefault(item.headings[:depth], []).append(item)
+            has_priorities |= any(title in priorities for title in item.headings[depth:])
+    if has_priorities and document.is_sequential is not False:
+        plan.items += _order_phases(phases)
     return plan
+
+
+def _order_phases(phases: dict[tuple[str, ...], list[Item]]) -> list[Item]:
+    """Make each phase wait for the one before it, and return the empty groups that mark their ends.
+
+    The phases do not become parents, because that would change the identity of their items.
+    """
+    ends: list[Item] = []
+    for headings, members in phases.items():
+        for item in members:
+            item.after += ends[-1:]
+        end = Item(members[-1].place, f"End of {headings[-1]}", headings=headings, is_group=True)
+        end.after += members
+        ends.append(end)
+    return ends

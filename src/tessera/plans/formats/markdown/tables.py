@@ -25,29 +25,47 @@ _COLUMNS: Final = {
 }
 _NOTHING: Final = ("", "none", "n a", "no")
 _BOX: Final = re.compile(r"(?:- )?\[([ xX])\](?!\() *")
+_SPACE: Final = re.compile(r"&(?:nbsp|ensp|emsp|#160|#xa0);", re.I)
+_PART: Final = re.compile(r"\s*+[↳└├][─ ]*+")
+_LEGEND: Final = re.compile(r"(?:status )?(?:legend|key$)")
+_HISTORY: Final = re.compile(r"(?:version|revision|release|change|document) (?:history|log)\b|changelog\b")
 _LINK: Final = re.compile(r"^\[([^\]]*)\]\(.*")
 _ID: Final = re.compile(r"[*`]*+[A-Za-z#-]{0,8}\d[\w.-]{0,12}[*`]*+")
 
 
 def matches(document: Document) -> bool:
     """Return True if a table has tasks with a status, or has tasks and the file has no list."""
-    return any("status" in roles or not document.entries for roles in map(_roles, document.tables) if roles)
+    return any(_has_status(roles) or not document.entries for roles in map(_roles, document.tables) if roles)
 
 
 def read(document: Document) -> Plan:
     """Return an item for each row. The other cells of the row are its text."""
     tables = [(table, _roles(table)) for table in document.tables]
-    has_status = any("status" in roles for _, roles in tables)
+    has_status = any(_has_status(roles) for _, roles in tables)
+    legend = {symbol: meaning for table in document.tables for symbol, meaning in _legend(table).items()}
     found: dict[Item, str] = {}
     for table, roles in tables:
-        if not roles or (has_status and "status" not in roles and not _names_tasks(table, roles)):
+        if _is_reference(table):
+            document.remark(table.line, "This table is ignored, because it is a legend or a history.")
+            continue
+        if not roles or (has_status and not _has_status(roles) and not _names_tasks(table, roles)):
             text = "This table is ignored. To read it, give it the columns Task and Status."
             document.remark(table.line, text, is_warning=True)
             continue
         unknown: dict[str, None] = {}
+        parent: Item | None = None
         for line, cells in table.rows:
             values = {role: cells[column] for role, column in roles.items()}
+            if (status := values.get("status", "")) in legend and not marks.is_known(status):
+                values["status"] = legend[status] if marks.is_known(legend[status]) else status
+            title = _SPACE.sub(" ", values["title"]).strip()
+            arrow = _PART.match(title)
+            values["title"] = title[arrow.end() :] if arrow else title
             item = _item(document, table, line, values)
+            if arrow:
+                item.parent = parent
+            else:
+                parent = item
             others = (at for at in range(len(cells)) if at not in (roles["title"], roles.get("status")))
             item.body = "\n".join(
                 f"{table.columns[at]}: {cells[at]}" for at in others if marks.words(cells[at])
@@ -69,14 +87,19 @@ def read(document: Document) -> Plan:
 def report_ignored(document: Document) -> None:
     """Warn of each table of tasks in a file that is read as a checklist."""
     for table in document.tables:
-        if (roles := _roles(table)) and "status" in roles:
+        if (roles := _roles(table)) and _has_status(roles):
             text = f"This table is ignored, because the file has checkboxes. To read it, use --format {NAME}."
-            is_open = any(not marks.of_status(cells[roles["status"]]) for _, cells in table.rows)
+            is_open = any(
+                _item(document, table, line, {role: cells[at] for role, at in roles.items()}).is_open
+                for line, cells in table.rows
+            )
             document.remark(table.line, text, is_warning=is_open)
 
 
 def _roles(table: Table) -> dict[str, int]:
     """Return the column for each role, or nothing if this is not a table of tasks."""
+    if _is_reference(table):
+        return {}
     names = [marks.words(name) or name for name in table.columns]
     roles: dict[str, int] = {}
     for role, choices in _COLUMNS.items():
@@ -86,8 +109,50 @@ def _roles(table: Table) -> dict[str, int]:
     for column in range(len(names)):
         if table.rows and all(_BOX.fullmatch(cells[column]) for _, cells in table.rows):
             roles.setdefault("status", column)
-    is_plan = "title" in roles and ("status" in roles or "after" in roles or _names_tasks(table, roles))
+    boxed = [at for at in range(len(names)) if any(_BOX.match(cells[at]) for _, cells in table.rows)]
+    if boxed:  # checkboxes mark tasks, whatever the columns are called
+        roles["box"] = boxed[0]
+        texts = (
+            at
+            for at in range(len(names))
+            if at not in (roles.get("status"), roles.get("key")) and _has_text(table, at)
+        )
+        if "title" not in roles and (first := next(texts, None)) is not None:
+            roles["title"] = first
+        if roles.get("title") not in boxed:
+            roles.setdefault("status", boxed[0])
+    is_plan = "title" in roles and (_has_status(roles) or "after" in roles or _names_tasks(table, roles))
     return roles if is_plan else {}
+
+
+def _has_status(roles: dict[str, int]) -> bool:
+    return "status" in roles or "box" in roles
+
+
+def _has_text(table: Table, column: int) -> bool:
+    texts = (_BOX.sub("", cells[column]) for _, cells in table.rows)
+    return any(marks.words(text) and not _ID.fullmatch(text) for text in texts)
+
+
+def _legend(table: Table) -> dict[str, str]:
+    """Return the meaning of each status, or nothing if this table is not a legend."""
+    if len(table.columns) != 2 or marks.words(table.columns[0]) in _COLUMNS["title"]:
+        return {}
+    meanings = {cells[0]: cells[1] for _, cells in table.rows}
+    name = marks.words(table.columns[1])
+    known = sum(bool(marks.words(text)) and marks.is_known(text) for text in meanings.values())
+    is_legend = name == "meaning" or _LEGEND.match(marks.words(table.section.title))
+    return meanings if is_legend or (name == "description" and 2 * known > len(table.rows)) else {}
+
+
+def _is_reference(table: Table) -> bool:
+    """Return True for a legend or a version history, unless a column is named for tasks."""
+    names = {marks.words(name) for name in table.columns}
+    heading = marks.words(table.section.title)
+    is_history = _HISTORY.match(heading) and not names.isdisjoint(("version", "revision", "release", "date"))
+    # The plan's own table can follow the legend without another heading.
+    is_legend = _LEGEND.match(heading) and names.intersection(_COLUMNS["title"]) <= {"description"}
+    return names.isdisjoint(_TASKS) and bool(is_history or is_legend or _legend(table))
 
 
 def _names_tasks(table: Table, roles: dict[str, int]) -> bool:

@@ -62,6 +62,8 @@ def _skipped(builder: Builder, row: Row) -> str | None:
         return "not a work item"
     section = row.text(*_SECTION)
     state = vocabulary.state_of(section)  # most sections are topics, not states
+    if state is None and (guess := vocabulary.likely_state_of(section)) in vocabulary.HELD:
+        state = guess
     if state in (None, vocabulary.OPEN):
         return None
     builder.warn(row.place, f"the tasks in the section {section!r} are skipped, although not completed")

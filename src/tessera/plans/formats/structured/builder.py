@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.safe_text import shortened
-from tessera.plans import vocabulary
+from tessera.plans import references, vocabulary
 from tessera.plans.model import DONE, DROPPED, Item, Place, Plan, Remark
 
 DEPTH_MAX: Final = 50
@@ -79,7 +78,7 @@ class Builder:
         for item in self.plan.items:
             self._drop_links_to_parents(item)
             self._adjust_state(item)
-        _hold_dependents(self.plan.items)
+        references.hold_dependents(self.plan)
         parents = {item.parent for item in self.plan.items}
         for entry in self._entries:
             entry.item.is_group = entry.is_epic and entry.item in parents
@@ -119,22 +118,6 @@ def body(description: str, sections: Iterable[tuple[str, str]] = ()) -> str:
     """Join a description and labelled sections, leaving out empty ones."""
     labelled = (f"{label}:\n{text}" for label, text in sections if text)
     return "\n\n".join(filter(None, [description, *labelled]))
-
-
-def _hold_dependents(items: list[Item]) -> None:
-    """Skip the items that wait for deferred or blocked work, which no task is going to do."""
-    waiting: dict[Item | str, list[Item]] = defaultdict(list)
-    parts: dict[Item | None, list[Item]] = defaultdict(list)
-    for item in items:
-        parts[item.parent].append(item)
-        for other in item.after:
-            waiting[other].append(item)
-    held = [item for item in items if item.skipped in (vocabulary.DEFERRED, vocabulary.BLOCKED)]
-    for item in held:  # the list grows
-        for other in (*waiting[item], *parts[item]):
-            if not other.skipped:
-                other.skipped = f"held back by {item.label}"
-                held.append(other)
 
 
 def _ancestors(item: Item) -> list[Item]:
