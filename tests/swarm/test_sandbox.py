@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.core.open_stores import open_stores
 from tessera.swarm.sandbox.landlock_entry import kernel
 from tests.swarm.sandbox_probes import OUTLIVE, PROBES
 from tests.swarm.sandbox_scenario import observe
@@ -53,6 +54,13 @@ def differences(reports, column, settings):
     for kind, report in reports.items():
         found += [f"{kind}: {need}: {how}" for need, how in report["needs"].items() if how != "ok"]
     return "\n".join(found)
+
+
+@pytest.fixture(autouse=True)
+def without_other_tests_stores(monkeypatch):
+    """Ignore the stores that earlier tests left open in /dev/shm. They would make Landlock deny all of it."""
+    earlier = set(open_stores())
+    monkeypatch.setattr("tessera.swarm.sandbox.sandbox.open_stores", lambda: set(open_stores()) - earlier)
 
 
 @pytest.fixture

@@ -28,7 +28,7 @@ _NUMBERS = {"int": "Expected an integer", "float": "Expected a number"}
 _BOUND = re.compile(r"Expected `(\w+)`(?: of length)? ([<>])= ([\d.-]+)")
 _COUNTED = {"str": "character", "array": "item", "object": "key"}
 _UNKNOWN = re.compile(
-    r"Object contains unknown field `(.*?)`(?: - at `\$\.((?:[a-z0-9_.]|\[(?:\d{1,9}|\.{3})\])++)`)?",
+    r"Object contains unknown field `(.*?)`(?: - at `\$\.((?>(?:[a-z0-9_.]|\[(?:\d{1,9}|\.{3})\])+))`)?",
     re.DOTALL,
 )
 _MISSING = re.compile(r"Object missing required field `(\w+)`")

@@ -17,6 +17,7 @@ _NUMBER: Final = "<n>"
 _FILE_TYPES: Final = (
     "csv|tsv|txt|jsonl?|ya?ml|toml|xml|html?|md|pdf|png|jpe?g|log|zip|gz|db|py|[jt]sx?|parquet"
 )
+# Repeated groups are atomic, not possessive, because Python before 3.11.5 matches those wrongly.
 _TIME_OF_DAY: Final = r"\d\d?:\d\d(?::\d\d(?:[.,]\d++)?)?"
 _LOCATIONS: Final = (
     (re.compile(r"(?<![\w+.-])[a-z][a-z0-9+.-]*+://[^\s'\"<>)]++", re.IGNORECASE), "<address>"),
@@ -25,7 +26,7 @@ _LOCATIONS: Final = (
     (re.compile(rf"\b\d{{4}}-\d\d-\d\d(?:[T ]{_TIME_OF_DAY}(?:Z|[+-]\d\d:?\d\d)?)?"), "<time>"),
     (re.compile(rf"\b{_TIME_OF_DAY}\b"), "<time>"),
     (re.compile(r"(?<=['\"])(?:[~.]{0,2}/|[A-Za-z]:\\)[^'\"]*+(?=['\"])"), "<path>"),  # may contain spaces
-    (re.compile(r"(?:\b[A-Za-z]:)?(?<![\w.@~<-])[\w.@~-]*+[\\/][\w.@~\\/-]++(?::\d++)*+"), "<path>"),
+    (re.compile(r"(?:\b[A-Za-z]:)?(?<![\w.@~<-])[\w.@~-]*+[\\/][\w.@~\\/-]++(?>(?::\d++)*)"), "<path>"),
     (re.compile(rf"(?<=['\"])[\w-]++\.(?:{_FILE_TYPES})(?=['\"])"), "<path>"),
 )  # fmt: skip
 _IDS: Final = re.compile(
@@ -43,8 +44,8 @@ _LABELED_ID: Final = re.compile(
     r"((?:request|trace|correlation|session)[ _-]?id['\":= ]{1,5}+)[\w<>=+-]++", re.I
 )
 _DIGITS: Final = re.compile(r"\d++")
-_WORDS: Final = re.compile(r"[a-z]*+(?:[A-Z]++[a-z]{2,}+|[A-Z][a-z])++[A-Z]*+")  # CamelCase
-_NUMBERS: Final = re.compile(r"[-+]?\d++(?:[.,_]\d++)*+")
+_WORDS: Final = re.compile(r"[a-z]*+(?>(?:[A-Z]++[a-z]{2,}+|[A-Z][a-z])+)[A-Z]*+")  # CamelCase
+_NUMBERS: Final = re.compile(r"[-+]?\d++(?>(?:[.,_]\d++)*)")
 _DURATIONS: Final = re.compile(r"(?:<n>[hm]){0,2}<n> ?(?:[mµun]?s|sec|seconds?|m|min|minutes?|h|hours?)\b")
 
 _STATUSES: Final = {

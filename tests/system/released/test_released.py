@@ -35,7 +35,8 @@ VERSIONS = sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("*.tar
 def released(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """A directory with a copy of the data that one released version stored."""
     with tarfile.open(HERE / f"{request.param}.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 added filters
+        archive.extractall(tmp_path)
     return tmp_path
 
 

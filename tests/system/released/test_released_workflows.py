@@ -31,7 +31,8 @@ ARCHIVES = sorted(
 def released(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """A directory with a copy of the data that one released version stored."""
     with tarfile.open(request.param) as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 added filters
+        archive.extractall(tmp_path)
     return tmp_path
 
 

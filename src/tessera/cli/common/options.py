@@ -481,12 +481,12 @@ swarm_config = click.option(
     "--config",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False),
-    help="Use [workspace], [landing] and [sandbox] of this swarm.toml.",
+    help="Take repository settings from this swarm.toml.",
 )
 sandbox = click.option(
     "--sandbox/--no-sandbox",
     default=None,
-    help="Confine the commands in worktrees.  [default: as in --config, or as last used]",
+    help="Confine agents.  [default: as last configured]",
 )
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."

@@ -16,7 +16,7 @@ _FIELDS: Final = frozenset(
 )
 _PRIORITY_LABEL: Final = re.compile(r"prio(?:rity)?\W*(.+)|(.+)priority|(p[0-4])\b.*", re.IGNORECASE)
 _BLOCKERS: Final = re.compile(
-    r"\b(?:blocked by|depends on)[:* ]++((?:#\d++(?:,| |and|&)*+)++)", re.IGNORECASE
+    r"\b(?:blocked by|depends on)[:* ]++((?>(?:#\d++(?:,| |and|&)*)+))", re.IGNORECASE
 )
 
 

@@ -11,11 +11,11 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.json_documents import documents
 from tessera.plans.model import Place
 
-_STRING: Final = r'"(?:[^"\\]++|\\.)*+"'
+_STRING: Final = r'"(?>(?:[^"\\]++|\\.)*)"'
 _OPENINGS: Final = re.compile(rf"{_STRING}|[{{\n]")
 _BRACKETS: Final = re.compile(rf'{_STRING}|["{{}}\[\],]')
 # What no line of a task list starts with, unlike `[ ]`, `[1]` or `{name}`.
-_CERTAINLY_JSON: Final = re.compile(rf"(?:\s*+//.*+)*+\s*+(?:\[\s*+)?\{{\s*+(?:{_STRING}\s*+:|//|'\w+':)")
+_CERTAINLY_JSON: Final = re.compile(rf"(?>(?:\s*+//.*+)*)\s*+(?:\[\s*+)?\{{\s*+(?:{_STRING}\s*+:|//|'\w+':)")
 _SUFFIXES: Final = (".json", ".jsonl", ".ndjson", ".jsonc", ".json5")
 
 
