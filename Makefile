@@ -33,7 +33,8 @@ SLOW := $(addprefix tests/,system/sizes/test_sizes.py system/chaos/test_storm.py
 	$(addprefix system/cloudflare/,test_d1.py test_d1_sizes.py) $(addprefix system/model/,test_d1.py test_postgres.py) \
 	$(addprefix system/agents/,test_costs.py test_live_codex.py test_mcp.py test_questions.py test_wakes_codex.py) \
 	$(addprefix system/agents/,test_swarm.py test_swarm_beside_mcp.py test_wakes_claude.py) \
-	alerts/test_at_size.py limits/test_many_waiting.py wake/test_foreground.py \
+	alerts/test_at_size.py limits/test_many_waiting.py wake/test_foreground.py wake/test_tmux.py \
+	system/agents/test_live_claude.py system/examples/test_demo.py \
 	system/cases/test_wake_terminals.py system/repository/test_conformance_tools.py \
 	$(addprefix upkeep/,test_deaths.py test_export_round_trip.py test_moving.py test_year.py) \
 	service/openapi/test_schemathesis.py service/test_lifecycle.py storage/test_postgres_standby.py \

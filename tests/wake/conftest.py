@@ -23,6 +23,7 @@ from tessera.testing import World
 from tessera.wake.client import Client
 from tessera.wake.gita_registry import Registry
 from tessera.wake.keyboard import Ended, Keyboard
+from tessera.wake.limits import LEASE_MS
 from tessera.wake.service import Service
 from tessera.wake.terminal_screen import Display
 
@@ -253,7 +254,8 @@ class Daemon:
             message = self.message(message_id)
             return message if message["state"] in wanted else None
 
-        return until(poll, f"{message_id} to be {wanted}")
+        # If an endpoint was stopped during an attempt, later wakes wait for that attempt's lease to expire.
+        return until(poll, f"{message_id} to be {wanted}", TIMEOUT_SECONDS + 2 * LEASE_MS / 1_000)
 
     def close(self) -> None:
         if self.process is not None:
