@@ -12,8 +12,8 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Final
 
-from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
+from tessera.library.admin_check import is_admin
 from tessera.plans import JOIN_KIND, REPLACED, identity, matching
 from tessera.plans.model import Item, Remark
 from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
@@ -164,12 +164,8 @@ class _Changes:
 
     @cached_property
     def _may_edit(self) -> bool:
-        """True if the API key may edit and cancel tasks. Like listing keys, that needs an admin."""
-        try:
-            self._store.keys_page(limit=1)
-        except (Forbidden, ScopeDenied):
-            return False
-        return True
+        """True if the API key may edit and cancel tasks."""
+        return is_admin(self._store)
 
     def _has_started(self, task: TaskView) -> bool:
         """Return True if work has begun. A task may also have been claimed only to find that it must wait."""

@@ -12,6 +12,7 @@ from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
+from tessera.library.admin_check import is_admin
 from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease
 from tessera.swarm.dependencies import blocked, resolution
@@ -115,9 +116,5 @@ class Gate:
 
     @cached_property
     def _may_resume(self) -> bool:
-        """True if the worker may resume the tasks that it parks. Like listing keys, that needs an admin."""
-        try:
-            self._store.keys_page(limit=1)
-        except (Forbidden, ScopeDenied):
-            return False
-        return True
+        """True if the worker may resume the tasks that it parks."""
+        return is_admin(self._store)

@@ -1,0 +1,15 @@
+"""Find out in advance if a store's API key allows administration."""
+
+from __future__ import annotations
+
+from tessera.core.errors import Forbidden, ScopeDenied
+from tessera.library import Tessera
+
+
+def is_admin(store: Tessera) -> bool:
+    """Return True if the store has an admin key or needs none. Only then can it list keys."""
+    try:
+        store.keys_page(limit=1)
+    except (Forbidden, ScopeDenied):
+        return False
+    return True
