@@ -157,6 +157,47 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError('`force` needs a remote: name the remote, as in push = "origin"')
 
 
+class Review(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[review]` section: who must approve a branch before it lands."""
+
+    person: bool = False
+    program: NonBlank | None = None  # of the reviewer agent
+    command: NonBlank | None = None
+    model: NonBlank | None = None
+    prompt: str = ""
+    rounds: PositiveInt = 3  # how often the reviewer agent may request changes before a person decides
+
+    def __post_init__(self) -> None:
+        if self.program and self.command:
+            raise ValueError("set either `program` or `command`")
+
+
+class PullRequests(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[forge.pull_requests]` section: branches land through pull requests."""
+
+    merge: bool = False  # merge when the forge allows it, instead of leaving that to people
+    rounds: PositiveInt = 5  # how often CI, comments and conflicts may send a task back
+
+
+class Issues(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[forge.issues]` section: open issues with a label become tasks."""
+
+    label: NonBlank
+    queue: Name | None = None  # default: the first queue
+
+
+class Forge(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[forge]` section: the service that hosts the repository."""
+
+    kind: Literal["github", "gitea", "forgejo"]
+    url: NonBlank  # of the repository's web page
+    token_env: NonBlank | None = None  # the variable with the token; default: the usual places
+    trusted: tuple[NonBlank, ...] = ()  # accounts whose text may reach agents, besides those that may push
+    poll_seconds: PositiveFloat = 30
+    pull_requests: PullRequests | None = None
+    issues: Issues | None = None
+
+
 class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     """The contents of `swarm.toml`."""
 
@@ -164,6 +205,8 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     workspace: Workspace = Workspace()
     landing: Landing = Landing()
     sandbox: Sandbox | None = None
+    review: Review = Review()
+    forge: Forge | None = None
     budgets: dict[Name, Budget] = {}  # by queue
     port: Annotated[int, Meta(ge=0, le=65_535)] | None = None  # of the web UI; 0 picks a free one
 
@@ -191,4 +234,9 @@ def parse(content: bytes, path: Path) -> Swarm:
     for queue in swarm.budgets:
         if queue not in swarm.queues:
             raise InvalidRequest(f"{path}: [budgets.{queue}]: no agents work on a queue of that name")
+    if (forge := swarm.forge) is not None:
+        if forge.pull_requests and not swarm.landing.push:
+            raise InvalidRequest(f'{path}: pull requests need a remote: set push = "origin" under [landing]')
+        if forge.issues and forge.issues.queue not in (None, *swarm.queues):
+            raise InvalidRequest(f"{path}: [forge.issues]: no agents work on the queue {forge.issues.queue}")
     return swarm

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from tessera.swarm.config import Agents, Budget, Landing, Sandbox, Workspace
+from tessera.swarm.config import Agents, Budget, Forge, Landing, Review, Sandbox, Workspace
 
 
 class WorkerSpec(Struct, frozen=True):
@@ -23,3 +23,5 @@ class WorkerSpec(Struct, frozen=True):
     is_supervised: bool = False  # `tessera up` would restart the worker, so it reports problems instead
     poll_seconds: float = 2
     sandbox: Sandbox | None = None
+    review: Review = Review()
+    forge: Forge | None = None

@@ -12,7 +12,16 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
-from tessera.swarm.config import ANSWER_WAIT_SECONDS, Agents, Budget, Landing, Sandbox, Workspace
+from tessera.swarm.config import (
+    ANSWER_WAIT_SECONDS,
+    Agents,
+    Budget,
+    Forge,
+    Landing,
+    Review,
+    Sandbox,
+    Workspace,
+)
 from tessera.swarm.spec import WorkerSpec
 
 
@@ -96,6 +105,8 @@ class Sections(TypedDict):
     workspace: Workspace
     landing: Landing
     sandbox: Sandbox | None
+    review: Review
+    forge: Forge | None
 
 
 def sections(file: str | None, use_sandbox: bool | None, **landing_flags: str | bool | None) -> Sections:
@@ -110,7 +121,8 @@ def sections(file: str | None, use_sandbox: bool | None, **landing_flags: str | 
         sandbox = msgspec.structs.replace(sandbox or Sandbox(), enabled=use_sandbox)
     overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}
     landing = Landing(**msgspec.structs.asdict(landing) | overrides)
-    return Sections(workspace=workspace, landing=landing, sandbox=sandbox)
+    review, forge = (swarm.review, swarm.forge) if swarm else (Review(), None)
+    return Sections(workspace=workspace, landing=landing, sandbox=sandbox, review=review, forge=forge)
 
 
 def _budgets(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:

@@ -56,7 +56,7 @@ class History:
             trailers = [*trailers_of(message), *sources]
             rebased = (
                 self._rebase(worktree, onto, f"{start}..{work.commit}", tree, trailers)
-                if strategy == "rebase" and not candidate.times_sent_back  # its first commits did not work
+                if strategy == "rebase" and not candidate.causes  # its first commits did not work
                 else None
             )
             tip = rebased or self.commit(tree, [onto], with_trailers(message, sources))

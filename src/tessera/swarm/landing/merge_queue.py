@@ -31,6 +31,7 @@ from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
+from tessera.swarm.runners.work import Cause
 from tessera.worker import Failed, Stopped
 
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
@@ -278,7 +279,9 @@ class MergeQueue:
             broken.tried[candidate.work.commit] = failure
             # A branch that changes the failure gets one more try, because the fix may be its task.
             deserves_retry = not (
-                candidate.times_sent_back or failure.is_like(broken.failure) or broken.failure.cannot_run
+                Cause.MERGE_QUEUE in candidate.causes
+                or failure.is_like(broken.failure)
+                or broken.failure.cannot_run
             )
             if not deserves_retry and not blockers.was_answered(candidate.context, Kind.TARGET_FAILS):
                 where = f"{self._repository.target}, even without this branch"

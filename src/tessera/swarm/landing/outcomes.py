@@ -8,6 +8,8 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from tessera.swarm.runners.work import Cause
+
 
 class Landed(Struct, frozen=True, omit_defaults=True):
     """The work is part of the target branch."""
@@ -40,12 +42,14 @@ class NeedsChanges(Struct, frozen=True):
     """The work's agent has to fix something. The pipeline turns this into `SentBack`."""
 
     why: str
+    cause: Cause = Cause.MERGE_QUEUE
 
 
 class NeedsApproval(Struct, frozen=True):
-    """A person has to allow or refuse the landing."""
+    """A person has to decide on the landing."""
 
     question: str
+    answer_schema: dict[str, Any] | None = None  # default: "allow" or "refuse"
 
 
 class Postponed(Struct, frozen=True):

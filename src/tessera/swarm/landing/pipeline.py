@@ -21,7 +21,7 @@ from tessera.swarm.landing import tasks
 from tessera.swarm.landing.outcomes import Landed, NeedsApproval, NeedsChanges, Outcome, Postponed, SentBack
 from tessera.swarm.runners.commit_message import summary_of
 from tessera.swarm.runners.permissions import ANSWER_SCHEMA
-from tessera.swarm.runners.work import Returned, Work, split_brief, stored_output, title_of, work_in
+from tessera.swarm.runners.work import Cause, Returned, Work, split_brief, stored_output, title_of, work_in
 from tessera.triage.causes import error_summary
 from tessera.worker import Context, Failed, Park, Release
 
@@ -47,10 +47,12 @@ class Candidate:
         return tasks.UNCHANGED in self.context.lease.brief
 
     @property
-    def times_sent_back(self) -> int:
-        """How often the work has already been sent back to its agent."""
+    def causes(self) -> tuple[str, ...]:
+        """The `Cause` of each time that the work has already been sent back to its agent."""
         returned = split_brief(self.task.brief)[1]
-        return returned.times if returned else 0
+        if returned is None:
+            return ()
+        return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
 
 
 class Stage(Protocol):
@@ -112,11 +114,11 @@ class Pipeline:
             return Release(outcome.seconds)
         blockers.resolve(candidate.context)
         match outcome:
-            case NeedsApproval(question):
+            case NeedsApproval(question, answer_schema):
                 self._say(f"{blockers.NEEDS_ANSWER}: {candidate.title}: {question}")
-                return Park(question[:QUESTION_CHARS_MAX], input_schema=ANSWER_SCHEMA)
-            case NeedsChanges(why):
-                return msgspec.to_builtins(self._send_back(candidate, why))
+                return Park(question[:QUESTION_CHARS_MAX], input_schema=answer_schema or ANSWER_SCHEMA)
+            case NeedsChanges(why, cause):
+                return msgspec.to_builtins(self._send_back(candidate, why, cause))
             case Landed() if not candidate.is_unchanged:
                 lineage = tasks.lineage_of(candidate.context.store, candidate.task)
                 task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
@@ -125,16 +127,17 @@ class Pipeline:
                     self._say(f"landed: {candidate.title} ({_size_and_cost(candidate, outcome, task_ids)})")
         return msgspec.to_builtins(outcome)
 
-    def _send_back(self, candidate: Candidate, why: str) -> SentBack:
-        work, times = candidate.work, candidate.times_sent_back + 1
-        context = candidate.context
-        if times > SENT_BACK_MAX and context.store.task(context.lease.task_id).requeued_from is None:
-            raise Failed(f"{work.branch} was sent back {times - 1} times and still cannot land: {why}")
+    def _send_back(self, candidate: Candidate, why: str, cause: Cause) -> SentBack:
+        work, context, causes = candidate.work, candidate.context, candidate.causes
+        is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
+        if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
+            raise Failed(f"{work.branch} was sent back {len(causes)} times and still cannot land: {why}")
         earlier = split_brief(candidate.task.brief)[1]
         returned = Returned(
             **msgspec.structs.asdict(work) | {"message": ""},
             why=why,
-            times=times,
+            times=len(causes) + 1,
+            causes=(*causes, cause),
             task=tasks.attempts_of(candidate.task)[0],
             summary=earlier.summary if earlier else summary_of(str(candidate.output.get("answer") or "")),
         )

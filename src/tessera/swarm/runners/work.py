@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from enum import StrEnum
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -39,6 +40,15 @@ class Work(Struct, frozen=True, omit_defaults=True):
         return [commit for commit in (self.base, *self.other_bases) if commit]
 
 
+class Cause(StrEnum):
+    """Who has sent work back. Each has its own limit on the number of rounds."""
+
+    MERGE_QUEUE = "merge-queue"
+    PERSON = "person"
+    PULL_REQUEST = "pull-request"
+    REVIEWER = "reviewer"
+
+
 class Returned(Work, frozen=True, omit_defaults=True):
     """Work that could not land. It is stored in the brief of the task that has to fix it."""
 
@@ -46,6 +56,7 @@ class Returned(Work, frozen=True, omit_defaults=True):
     times: int = 0  # how often the work has been sent back
     task: str = ""  # the id of the user's original task
     summary: str = ""  # the agent's first summary of the work
+    causes: tuple[str, ...] = ()  # the `Cause` of each time; earlier releases recorded none
 
 
 def output_of(store: Tessera, task: Outcome) -> Any:

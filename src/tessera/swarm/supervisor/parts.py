@@ -34,6 +34,8 @@ def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
             workspace=swarm.workspace,
             sandbox=swarm.sandbox,
             landing=swarm.landing,
+            review=swarm.review,
+            forge=swarm.forge,
             is_supervised=True,
             poll_seconds=max(POLL_SECONDS, block.count / LIVE_POLLS_PER_SECOND if block.live else 0),
         )
@@ -60,6 +62,8 @@ def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
         workspace=swarm.workspace,
         sandbox=swarm.sandbox,
         landing=swarm.landing,
+        review=swarm.review,
+        forge=swarm.forge,
         poll_seconds=1,
     )
 

@@ -1,0 +1,176 @@
+"""The interface of a forge, which is bound to one repository.
+
+A forge accepts no fencing token, and any response can be lost. No write is therefore retried automatically.
+After `ForgeUnavailable`, a caller must read whether its write took effect.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, Protocol
+
+from msgspec import Struct
+
+from tessera.swarm.config import Strategy
+
+
+class ForgeError(Exception):
+    """A request has failed. The message says what to do, and never contains the token."""
+
+
+class ForgeUnavailable(ForgeError):
+    """The forge is unreachable or has limited the rate of requests. A write may have taken effect."""
+
+    def __init__(self, message: str, retry_seconds: float = 5.0) -> None:
+        super().__init__(message)
+        self.retry_seconds = retry_seconds
+
+
+class ForgeNotFound(ForgeError):
+    """The issue, comment or pull request does not exist, or has been deleted."""
+
+
+class MergeRefused(ForgeError):
+    """The pull request cannot be merged now: its head has moved, or the branch's rules are not met."""
+
+
+class Issue(Struct, frozen=True):
+    """An issue. Its text is untrusted unless its author is trusted."""
+
+    number: int
+    title: str
+    body: str
+    author: str
+    is_open: bool
+    labels: tuple[str, ...]
+    url: str
+    updated_at: str
+
+
+class IssueLink(Struct, frozen=True):
+    """An issue that blocks another one."""
+
+    repository: str  # OWNER/NAME
+    number: int
+    is_open: bool
+
+
+class Comment(Struct, frozen=True):
+    """A comment on an issue or a pull request, or on a line of a diff."""
+
+    id: int
+    author: str
+    body: str
+    created_at: str
+    path: str | None = None
+    line: int | None = None
+
+
+class Review(Struct, frozen=True):
+    """A submitted review that has not been dismissed."""
+
+    id: int
+    author: str
+    verdict: Literal["approved", "changes_requested", "commented"]
+    commit: str
+    body: str
+    submitted_at: str
+    comments: tuple[Comment, ...] = ()
+
+
+class Check(Struct, frozen=True):
+    """The latest result of one CI job on a commit. Skipped and neutral jobs have passed."""
+
+    name: str
+    state: Literal["pending", "passed", "failed"]
+    summary: str = ""
+    url: str = ""
+    job_id: int | None = None  # if the forge itself ran the job
+
+
+class PullRequest(Struct, frozen=True):
+    """A pull request from a branch of the same repository."""
+
+    number: int
+    url: str
+    state: Literal["open", "closed", "merged"]
+    author: str
+    title: str
+    body: str
+    branch: str
+    head: str  # the branch's commit
+    into: str
+    updated_at: str
+    is_draft: bool = False
+    merge_commit: str | None = None  # once it is merged
+    merged_by: str | None = None  # may be missing in a list
+
+
+class Forge(Protocol):
+    """A repository on a forge. Methods are thread-safe, return all pages, and raise `ForgeError`."""
+
+    @property
+    def repository(self) -> str:
+        """The repository's OWNER/NAME."""
+
+    def login(self) -> str:
+        """Return the name of the token's account."""
+
+    def is_trusted(self, login: str) -> bool:
+        """Return True if an account may push to the repository, or is listed in `trusted`."""
+
+    def open_issues(self, label: str) -> list[Issue]:
+        """Return the open issues that have a label, oldest first and without pull requests."""
+
+    def issue(self, number: int) -> Issue:
+        """Return an issue."""
+
+    def blocked_by(self, number: int) -> list[IssueLink]:
+        """Return the issues on which an issue depends, or none if the forge does not record that."""
+
+    def close_issue(self, number: int) -> None:
+        """Close an issue as completed."""
+
+    def comments(self, number: int) -> list[Comment]:
+        """Return the conversation of an issue or a pull request, oldest first."""
+
+    def add_comment(self, number: int, body: str) -> Comment:
+        """Comment on an issue or a pull request."""
+
+    def edit_comment(self, comment_id: int, body: str) -> None:
+        """Replace a comment's text."""
+
+    def delete_comment(self, comment_id: int) -> None:
+        """Delete a comment."""
+
+    def open_pull_requests(self) -> list[PullRequest]:
+        """Return the open pull requests, without those from forks."""
+
+    def pull_request(self, number: int) -> PullRequest:
+        """Return a pull request."""
+
+    def find_pull_request(self, branch: str, into: str) -> PullRequest | None:
+        """Return the newest pull request from a branch, in any state, even if the branch was deleted."""
+
+    def create_pull_request(self, branch: str, into: str, title: str, body: str) -> PullRequest:
+        """Open a pull request. If the branch already has an open one, return that."""
+
+    def edit_pull_request(self, number: int, title: str, body: str) -> None:
+        """Replace a pull request's title and description."""
+
+    def close_pull_request(self, number: int) -> None:
+        """Close a pull request without merging it."""
+
+    def checks(self, commit: str) -> list[Check]:
+        """Return the CI jobs of a commit."""
+
+    def log_end(self, check: Check, chars_max: int) -> str:
+        """Return the end of a job's log, or an empty string if the forge does not have the log."""
+
+    def reviews(self, number: int) -> list[Review]:
+        """Return a pull request's reviews, oldest first."""
+
+    def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
+        """Merge a pull request if its branch is still at `head`. Raise `MergeRefused` otherwise."""
+
+    def close(self) -> None:
+        """Close the connections."""
