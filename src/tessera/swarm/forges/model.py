@@ -6,11 +6,13 @@ After `ForgeUnavailable`, a caller must read whether its write took effect.
 
 from __future__ import annotations
 
-from typing import Literal, Protocol
+from typing import Final, Literal, Protocol
 
 from msgspec import Struct
 
 from tessera.swarm.config import Strategy
+
+UNKNOWN_AUTHOR: Final = "ghost"  # stands for a deleted account on both forges, and is never trusted
 
 
 class ForgeError(Exception):
@@ -111,6 +113,9 @@ class Forge(Protocol):
     @property
     def repository(self) -> str:
         """The repository's OWNER/NAME."""
+
+    def check_access(self) -> list[str]:
+        """Check that the token and the repository allow what the settings need. Return warnings."""
 
     def login(self) -> str:
         """Return the name of the token's account."""

@@ -1,0 +1,214 @@
+"""A client for a forge's REST API: pagination, conditional requests, redirects and errors.
+
+Why: docs/decisions/swarm.md#the-forge-client
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any, Final, TypeVar
+from urllib.parse import parse_qsl
+
+import httpx
+import msgspec
+
+from tessera.core.runtime import Runtime
+from tessera.swarm.forges.address import Address
+from tessera.swarm.forges.cache import Page, PageCache
+from tessera.swarm.forges.documents import Item
+from tessera.swarm.forges.model import ForgeError, ForgeNotFound, ForgeUnavailable
+from tessera.swarm.forges.rate_limits import RateLimits
+from tessera.swarm.forges.tokens import Token
+from tessera.swarm.forges.transport import Transport
+
+T = TypeVar("T")
+ItemT = TypeVar("ItemT", bound=Item)
+Query = Mapping[str, str | int]
+
+PAGE_ITEMS: Final = 100  # GitHub's maximum. Gitea returns fewer: 50 by default
+PAGES_MAX: Final = 2_000
+REDIRECTS_MAX: Final = 5
+MESSAGE_CHARS_MAX: Final = 500
+_NEXT_LINK: Final = re.compile(r'<[^>?]*\?([^>]*)>\s*;\s*rel="?next\b')
+
+
+class Rejected(ForgeError):
+    """The forge has refused a request, which therefore had no effect."""
+
+    def __init__(self, message: str, status: int, reason: str) -> None:
+        super().__init__(message)
+        self.status = status
+        self.reason = reason  # in the forge's words
+
+
+class Client:
+    """Sends requests with a token, which never leaves the API's origin. Thread-safe."""
+
+    def __init__(self, address: Address, token: Token, runtime: Runtime) -> None:
+        self._address, self._token = address, token
+        self._transport = Transport()
+        self._cache = PageCache()
+        self._limits = RateLimits(address.host, runtime, write_seconds=1 if address.is_github else 0)
+
+    def get(self, path: str, shape: type[T]) -> T:
+        """Return the document at a path."""
+        return self._decode(path, self._page(self._url(path)).body, shape)
+
+    def items(
+        self, path: str, shape: type[ItemT], query: Query | None = None, *, key: str | None = None
+    ) -> Iterator[ItemT]:
+        """Yield the items of all pages, each only once. `key` names the list if a page is an object."""
+        first = {**(query or {}), "per_page" if self._address.is_github else "limit": PAGE_ITEMS}
+        current: Query = first
+        seen: set[int] = set()
+        for number in range(1, PAGES_MAX + 1):
+            url = self._url(path, current)
+            page = self._page(url)
+            body = self._decode(path, page.body, dict[str, msgspec.Raw]).get(key, b"") if key else page.body
+            raw_items = self._decode(path, bytes(body), list[msgspec.Raw]) if bytes(body) != b"null" else []
+            if len(raw_items) >= PAGE_ITEMS and page.next_query is None:
+                self._cache.put(str(url), None)  # a next page could appear without changing this one's ETag
+            count_before = len(seen)
+            for item in (self._decode(path, bytes(raw), shape) for raw in raw_items):
+                if item.id not in seen:
+                    seen.add(item.id)
+                    yield item
+            if page.next_query is not None:  # only the query is used, so a link cannot lead to another host
+                current = {**first, **dict(parse_qsl(page.next_query))}
+            elif self._address.is_github or len(seen) in (count_before, page.total):
+                return
+            else:  # some of Gitea's lists have pages, but no links
+                current = {**first, "page": number + 1}
+        raise ForgeError(f"{path} on {self._address.host} has more than {PAGES_MAX} pages")
+
+    def write(self, method: str, path: str, body: object = None) -> bytes:
+        """Send a change, and return the response's body."""
+        with self._open(method, self._url(path), body=body) as response:
+            return response.read()
+
+    def create(self, path: str, body: object, shape: type[T]) -> T:
+        """Post a document, and return the document that the forge has created."""
+        return self._decode(path, self.write("POST", path, body), shape)
+
+    @contextmanager
+    def download(self, path: str) -> Iterator[Iterator[bytes]]:
+        """Provide a file's content in chunks. The forge may redirect to a storage service."""
+        with self._open("GET", self._url(path), may_leave=True) as response:
+            yield response.iter_bytes()
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._transport.close()
+
+    def _url(self, path: str, query: Query | None = None) -> httpx.URL:
+        return httpx.URL(self._address.api + path, params=query)
+
+    def _page(self, url: httpx.URL) -> Page:
+        cached = self._cache.get(str(url))
+        with self._open("GET", url, headers={"if-none-match": cached.etag} if cached else {}) as response:
+            body, headers = response.read(), response.headers
+        if cached and response.status_code == 304:
+            return cached
+        link, total = _NEXT_LINK.search(headers.get("link", "")), headers.get("x-total-count", "")
+        page = Page(
+            body,
+            headers.get("etag", ""),
+            link[1] if link else None,
+            int(total) if total.isdecimal() else None,
+        )
+        self._cache.put(str(url), page)
+        return page
+
+    @contextmanager
+    def _open(
+        self,
+        method: str,
+        url: httpx.URL,
+        *,
+        headers: Mapping[str, str] | None = None,
+        body: object = None,
+        may_leave: bool = False,
+    ) -> Iterator[httpx.Response]:
+        """Provide a successful response. Redirects, as for a renamed repository, keep the method."""
+        api, is_write, request = self._url(""), method != "GET", f"{method} {url.path}"
+        self._limits.admit(is_write=is_write)
+        for redirects in itertools.count():
+            is_api = (url.scheme, url.netloc) == (api.scheme, api.netloc)
+            if redirects > REDIRECTS_MAX or not (
+                is_api or (may_leave and url.scheme in (api.scheme, "https"))
+            ):
+                raise ForgeError(
+                    f"{self._address.host} redirects {request} to {url.scheme}://{url.netloc.decode()}: if"
+                    " the forge has moved, change `url` under [forge]"
+                )
+            sent = {**self._api_headers(), **(headers or {})} if is_api else {}
+            with self._transport.stream(method, url, sent, body) as response:
+                status = response.status_code
+                reason = self._reason(response) if status >= 400 else ""
+                if is_api:
+                    self._limits.observe(status, response.headers, reason, is_write=is_write)
+                if response.is_success or status == 304:
+                    yield response
+                    return
+                if not response.has_redirect_location:
+                    raise self._error(request, response, reason)
+            try:
+                url = url.join(response.headers["location"])
+            except (httpx.InvalidURL, ValueError):
+                raise ForgeError(f"{self._address.host} redirects {request} to an invalid URL") from None
+
+    def _api_headers(self) -> dict[str, str]:
+        accept = "application/vnd.github+json" if self._address.is_github else "application/json"
+        return {"authorization": f"Bearer {self._token.value}", "accept": accept}
+
+    def _reason(self, response: httpx.Response) -> str:
+        """Return an error response's explanation as one line without the token."""
+        parts: list[Any] = []
+        with suppress(ValueError, TypeError):
+            document = msgspec.json.decode(response.read(), type=dict[str, Any])
+            parts = [document.get("message"), *(document.get("errors") or ())]
+        texts = (
+            part.get("message") or part.get("code") if isinstance(part, dict) else part for part in parts
+        )
+        text = ": ".join(str(text) for text in texts if text).replace(self._token.value, "[token]")
+        return " ".join("".join(c if c.isprintable() else " " for c in text).split())[:MESSAGE_CHARS_MAX]
+
+    def _error(self, request: str, response: httpx.Response, reason: str) -> ForgeError:
+        status, token = response.status_code, f"the token from {self._token.source}"
+        message = f"{self._address.host} returned {status} for {request}" + (f" ({reason})" if reason else "")
+        if status >= 500 or status == 408:
+            return ForgeUnavailable(f"{message}: try again later")
+        if status in (404, 410):
+            return ForgeNotFound(
+                f"{message}: check that it exists, that the repository has this feature enabled, and that"
+                f" {token} has access to it"
+            )
+        if status == 401:
+            message += f": {token} is invalid or has expired, so replace it"
+        elif status == 403:
+            message += f": {token} {_missing_access(response.headers)}"
+        return Rejected(message, status, reason)
+
+    def _decode(self, path: str, body: bytes, shape: type[T]) -> T:
+        try:
+            return msgspec.json.decode(body, type=shape)
+        except ValueError as error:
+            cause = str(error).replace(self._token.value, "[token]")
+        raise ForgeError(
+            f"{self._address.host} sent an unexpected response for {path} ({cause}): check `kind` and `url`"
+            " under [forge]"
+        )
+
+
+def _missing_access(headers: Mapping[str, str]) -> str:
+    """Say what a token lacks. GitHub names that in headers, and Gitea in its message."""
+    if "x-github-sso" in headers:
+        return "must be authorized for the organization's single sign-on"
+    if permissions := headers.get("x-accepted-github-permissions"):
+        return f"needs the permission {permissions}"
+    if scopes := headers.get("x-accepted-oauth-scopes"):
+        return f"needs the scope {scopes}, and its account needs write access"
+    return "lacks a scope, or its account lacks access to the repository"

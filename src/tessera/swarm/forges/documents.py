@@ -1,0 +1,225 @@
+"""The parts of the JSON documents that GitHub and Gitea have in common, and their conversion to the model."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+from tessera.swarm.forges import model
+
+
+class Item(Struct, kw_only=True):
+    """An element of a list."""
+
+    id: int
+
+
+class User(Item, kw_only=True):
+    """An account."""
+
+    login: str
+
+
+class Authored(Item, kw_only=True):
+    """A text and its author."""
+
+    user: User | None = None
+    body: str | None = None
+    original_author: str | None = None  # Gitea attributes an imported text to the account that imported it
+
+    @property
+    def author(self) -> str:
+        """The author's login, or `UNKNOWN_AUTHOR` for a deleted account or an imported text."""
+        return self.user.login if self.user and not self.original_author else model.UNKNOWN_AUTHOR
+
+
+class Permissions(Struct):
+    """What the token's account may do in a repository."""
+
+    admin: bool = False
+    push: bool = False
+
+
+class Repository(Item, kw_only=True):
+    """A repository."""
+
+    full_name: str
+    archived: bool = False
+    has_issues: bool = True
+    has_pull_requests: bool = True
+    permissions: Permissions | None = None
+
+
+class Permission(Struct):
+    """An account's role in a repository."""
+
+    permission: str
+
+    @property
+    def may_push(self) -> bool:
+        """True if the role includes write access."""
+        return self.permission in ("write", "maintain", "admin", "owner")
+
+
+class Label(Struct):
+    """A label of an issue."""
+
+    name: str = ""
+
+
+class Issue(Authored, kw_only=True):
+    """An issue, or a pull request in a list of issues."""
+
+    number: int
+    title: str
+    state: str
+    html_url: str
+    updated_at: str
+    labels: list[Label | str] | None = None
+    pull_request: object = None
+
+    @property
+    def repository(self) -> str:
+        """The OWNER/NAME of the issue's repository."""
+        return "/".join(self.html_url.split("/")[-4:-2])
+
+    def converted(self) -> model.Issue:
+        """Convert the issue to the model."""
+        labels = tuple(label if isinstance(label, str) else label.name for label in self.labels or ())
+        return model.Issue(
+            number=self.number,
+            title=self.title,
+            body=self.body or "",
+            author=self.author,
+            is_open=self.state == "open",
+            labels=labels,
+            url=self.html_url,
+            updated_at=self.updated_at,
+        )
+
+
+class Comment(Authored, kw_only=True):
+    """A comment in a conversation or on a line."""
+
+    created_at: str
+    path: str | None = None
+    pull_request_review_id: int | None = None
+    line: int | None = None  # GitHub; missing if the line has changed since
+    original_line: int | None = None
+    position: int | None = None  # Gitea's line in the new file. On GitHub, an offset in the diff
+    original_position: int | None = None  # Gitea's line in the old file
+
+    def converted(self, line: int | None = None) -> model.Comment:
+        """Convert the comment to the model."""
+        return model.Comment(self.id, self.author, self.body or "", self.created_at, self.path, line or None)
+
+
+_VERDICTS: dict[str, Literal["approved", "changes_requested", "commented"]] = {
+    "APPROVED": "approved",
+    "CHANGES_REQUESTED": "changes_requested",
+    "REQUEST_CHANGES": "changes_requested",
+    "COMMENTED": "commented",
+    "COMMENT": "commented",
+}
+
+
+class Review(Authored, kw_only=True):
+    """A review, a draft of one, or a request for one."""
+
+    state: str
+    commit_id: str | None = None
+    submitted_at: str | None = None
+    dismissed: bool = False
+    comments_count: int = 0  # Gitea only
+
+    @property
+    def is_valid(self) -> bool:
+        """True if the review has been submitted, and has not been dismissed."""
+        return self.state in _VERDICTS and not self.dismissed
+
+    def converted(self, comments: list[model.Comment]) -> model.Review:
+        """Convert a valid review to the model."""
+        return model.Review(
+            id=self.id,
+            author=self.author,
+            verdict=_VERDICTS[self.state],
+            commit=self.commit_id or "",
+            body=self.body or "",
+            submitted_at=self.submitted_at or "",
+            comments=tuple(sorted(comments, key=lambda comment: comment.id)),
+        )
+
+
+class Branch(Struct):
+    """The head or the base of a pull request."""
+
+    ref: str
+    sha: str
+    label: str | None = None
+    repo: Item | None = None  # missing if the fork has been deleted
+
+    @property
+    def name(self) -> str:
+        """The branch's name. Once the branch is deleted, Gitea has it only in the label."""
+        return self.label if self.label and self.ref.startswith("refs/pull/") else self.ref
+
+
+class PullRequest(Authored, kw_only=True):
+    """A pull request."""
+
+    number: int
+    title: str
+    state: str
+    html_url: str
+    updated_at: str
+    head: Branch
+    base: Branch
+    draft: bool | None = None
+    merged_at: str | None = None
+    merge_commit_sha: str | None = None  # before the merge, GitHub reports a trial merge here
+    merged_by: User | None = None
+
+    @property
+    def is_from_fork(self) -> bool:
+        """True if the branch is in another repository."""
+        return self.head.repo is None or self.head.repo != self.base.repo
+
+    def converted(self) -> model.PullRequest:
+        """Convert the pull request to the model."""
+        return model.PullRequest(
+            number=self.number,
+            url=self.html_url,
+            state="merged" if self.merged_at else "open" if self.state == "open" else "closed",
+            author=self.author,
+            title=self.title,
+            body=self.body or "",
+            branch=self.head.name,
+            head=self.head.sha,
+            into=self.base.name,
+            updated_at=self.updated_at,
+            is_draft=bool(self.draft),
+            merge_commit=self.merge_commit_sha if self.merged_at else None,
+            merged_by=self.merged_by.login if self.merged_by else None,
+        )
+
+
+class Status(Item, kw_only=True):
+    """A commit status."""
+
+    context: str
+    state: str = ""  # GitHub
+    status: str = ""  # Gitea
+    description: str | None = None
+    target_url: str | None = None
+
+    def converted(self) -> model.Check:
+        """Convert the status to the model."""
+        state = self.state or self.status
+        has_passed = state in ("success", "warning", "skipped")
+        return model.Check(
+            name=self.context,
+            state="passed" if has_passed else "failed" if state in ("failure", "error") else "pending",
+            summary=self.description or "",
+            url=self.target_url or "",
+        )

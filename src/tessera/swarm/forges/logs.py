@@ -1,0 +1,62 @@
+"""Reduce the log of a CI job to the part that shows why it failed."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+LINE_BYTES_MAX: Final = 2_000
+_TIMESTAMP: Final = re.compile(r"^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?")
+_ESCAPE: Final = re.compile(
+    r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[(@-_]B?)|[\0-\b\v-\x1f\x7f]"
+)
+# What the runners of GitHub and Gitea print when a step fails, and when they begin to clean up.
+_STEP_FAILED: Final = re.compile(r"##\[error\]|\s*❌\s+Failure - |exitcode '\d+': failure")
+_CLEAN_UP: Final = re.compile(r"Post job cleanup\.|Cleaning up orphan processes|\s*⭐\s+Run Post ")
+_GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
+
+
+def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
+    """Return the text up to a log's last failed step, without timestamps and escape sequences.
+
+    Memory use does not depend on the log's size.
+    """
+    recent: deque[str] = deque()
+    chars = 0
+    failure: str | None = None
+    before_clean_up: str | None = None
+    has_failed = False  # in the previous line
+    for line in _lines(chunks):
+        is_failure = bool(_STEP_FAILED.match(line))
+        if has_failed and not is_failure and (failure is None or before_clean_up is None):
+            failure = "\n".join(recent)
+        has_failed = is_failure
+        if before_clean_up is None and _CLEAN_UP.match(line):
+            before_clean_up = "\n".join(recent)
+        recent.append(line)
+        chars += len(line) + 1
+        while recent and chars - len(recent[0]) > chars_max:
+            chars -= len(recent.popleft()) + 1
+    if has_failed and (failure is None or before_clean_up is None):
+        failure = "\n".join(recent)
+    text = failure or before_clean_up or "\n".join(recent)
+    return text[max(0, len(text) - chars_max) :]
+
+
+def _lines(chunks: Iterable[bytes]) -> Iterator[str]:
+    """Yield the lines that are not empty once they are cleaned."""
+    rest = b""
+    for chunk in chunks:
+        *lines, rest = (rest + chunk).split(b"\n")
+        rest = rest[:LINE_BYTES_MAX]
+        yield from filter(None, map(_cleaned, lines))
+    yield from filter(None, [_cleaned(rest)])
+
+
+def _cleaned(line: bytes) -> str:
+    text = _TIMESTAMP.sub("", line[:LINE_BYTES_MAX].decode(errors="replace")).rstrip()
+    return _GROUP.sub(
+        "", _ESCAPE.sub("", text.rpartition("\r")[2])
+    ).rstrip()  # progress bars overwrite a line

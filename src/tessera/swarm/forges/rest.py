@@ -1,0 +1,208 @@
+"""The operations that are the same on GitHub and Gitea."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from typing import Final
+
+from tessera.core.runtime import Runtime
+from tessera.swarm import config
+from tessera.swarm.forges import documents, logs
+from tessera.swarm.forges.client import Client, Query, Rejected
+from tessera.swarm.forges.model import (
+    UNKNOWN_AUTHOR,
+    Check,
+    Comment,
+    ForgeError,
+    ForgeNotFound,
+    ForgeUnavailable,
+    Issue,
+    IssueLink,
+    PullRequest,
+)
+
+TRUST_SECONDS: Final = 300.0  # how long it takes for a change of an account's access to be noticed
+TITLE_CHARS_MAX: Final = 255
+BODY_CHARS_MAX: Final = 65_000
+
+
+class RestForge(ABC):
+    """The base of the adapters. `Forge` documents the methods."""
+
+    _ISSUE_FILTER: Query
+    _DEPENDENCIES: str
+
+    def __init__(self, client: Client, repository: str, settings: config.Forge, runtime: Runtime) -> None:
+        self.repository = repository
+        self._client, self._settings, self._runtime = client, settings, runtime
+        self._path = f"/repos/{repository}"
+        self._login: str | None = None
+        self._trust: dict[str, bool] = {}
+        self._trust_until = 0.0
+
+    @abstractmethod
+    def find_pull_request(self, branch: str, into: str) -> PullRequest | None:
+        """Return the newest pull request from a branch."""
+
+    @abstractmethod
+    def _may_push(self, login: str) -> bool:
+        """Return True only if the forge confirms that an account has write access."""
+
+    def check_access(self) -> list[str]:
+        """Check that the token and the repository allow what the settings need. Return warnings."""
+        login, repository = self.login(), self._repository()
+        if repository.archived:
+            raise ForgeError(f"{self.repository} is archived: unarchive it, or change `url` under [forge]")
+        if repository.permissions and not repository.permissions.push:
+            raise ForgeError(f"the account {login} cannot push to {self.repository}: give it write access")
+        if self._settings.issues and not repository.has_issues:
+            raise ForgeError(f"{self.repository} has issues disabled: enable them in its settings")
+        if self._settings.pull_requests and not repository.has_pull_requests:
+            raise ForgeError(f"{self.repository} has pull requests disabled: enable them in its settings")
+        if self._settings.issues:
+            next(self._client.items(f"{self._path}/issues", documents.Issue, self._ISSUE_FILTER), None)
+        if self._settings.pull_requests:
+            next(self._client.items(f"{self._path}/pulls", documents.PullRequest), None)
+        if repository.full_name.lower() != self.repository.lower():
+            return [f"{self.repository} has been renamed to {repository.full_name}"]
+        return []
+
+    def login(self) -> str:
+        """Return the name of the token's account."""
+        self._login = self._login or self._client.get("/user", documents.User).login
+        return self._login
+
+    def is_trusted(self, login: str) -> bool:
+        """Return True if an account may push to the repository, or is listed in `trusted`."""
+        name = login.lower()
+        if name in ("", UNKNOWN_AUTHOR):
+            return False
+        if name in map(str.lower, self._settings.trusted):
+            return True
+        if (now := self._runtime.monotonic()) >= self._trust_until:
+            self._trust, self._trust_until = {}, now + TRUST_SECONDS
+        trust = self._trust
+        if name not in trust:
+            trust[name] = self._may_push(login)
+        return trust[name]
+
+    def open_issues(self, label: str) -> list[Issue]:
+        """Return the open issues that have a label."""
+        query = {**self._ISSUE_FILTER, **({} if "," in label else {"labels": label})}
+        found = self._client.items(f"{self._path}/issues", documents.Issue, query)
+        issues = [issue.converted() for issue in found if issue.pull_request is None]
+        # Gitea ignores the filter if the label does not exist.
+        labelled = (issue for issue in issues if label.lower() in map(str.lower, issue.labels))
+        return sorted(labelled, key=lambda issue: issue.number)
+
+    def issue(self, number: int) -> Issue:
+        """Return an issue. One that has moved to another repository is not found."""
+        issue = self._client.get(f"{self._path}/issues/{number}", documents.Issue)
+        if self._configured_name(issue.repository) != self.repository:
+            raise ForgeNotFound(f"issue {number} of {self.repository} has moved to {issue.repository}")
+        return issue.converted()
+
+    def blocked_by(self, number: int) -> list[IssueLink]:
+        """Return the issues on which an issue depends."""
+        path = f"{self._path}/issues/{number}/{self._DEPENDENCIES}"
+        try:
+            issues = list(self._client.items(path, documents.Issue))
+        except ForgeNotFound:  # dependencies are disabled, or the server predates them
+            return []
+        return [
+            IssueLink(self._configured_name(issue.repository), issue.number, issue.state == "open")
+            for issue in issues
+        ]
+
+    def comments(self, number: int) -> list[Comment]:
+        """Return the conversation of an issue or a pull request."""
+        found = self._client.items(f"{self._path}/issues/{number}/comments", documents.Comment)
+        return [comment.converted() for comment in found]
+
+    def add_comment(self, number: int, body: str) -> Comment:
+        """Comment on an issue or a pull request."""
+        path = f"{self._path}/issues/{number}/comments"
+        return self._client.create(path, {"body": _shortened(body)}, documents.Comment).converted()
+
+    def edit_comment(self, comment_id: int, body: str) -> None:
+        """Replace a comment's text."""
+        self._client.write("PATCH", f"{self._path}/issues/comments/{comment_id}", {"body": _shortened(body)})
+
+    def delete_comment(self, comment_id: int) -> None:
+        """Delete a comment."""
+        self._client.write("DELETE", f"{self._path}/issues/comments/{comment_id}")
+
+    def open_pull_requests(self) -> list[PullRequest]:
+        """Return the open pull requests, without those from forks."""
+        found = self._client.items(f"{self._path}/pulls", documents.PullRequest, {"state": "open"})
+        return [pull.converted() for pull in found if not pull.is_from_fork]
+
+    def pull_request(self, number: int) -> PullRequest:
+        """Return a pull request."""
+        return self._client.get(f"{self._path}/pulls/{number}", documents.PullRequest).converted()
+
+    def create_pull_request(self, branch: str, into: str, title: str, body: str) -> PullRequest:
+        """Open a pull request. If the branch already has an open one, return that."""
+        document = {"head": branch, "base": into, "title": title[:TITLE_CHARS_MAX], "body": _shortened(body)}
+        try:
+            return self._client.create(f"{self._path}/pulls", document, documents.PullRequest).converted()
+        except Rejected as error:
+            if error.status in (409, 422):
+                for pull in self.open_pull_requests():
+                    if (pull.branch, pull.into) == (branch, into):
+                        return pull
+            raise
+
+    def edit_pull_request(self, number: int, title: str, body: str) -> None:
+        """Replace a pull request's title and description."""
+        document = {"title": title[:TITLE_CHARS_MAX], "body": _shortened(body)}
+        self._client.write("PATCH", f"{self._path}/pulls/{number}", document)
+
+    def close_pull_request(self, number: int) -> None:
+        """Close a pull request, unless it is already closed or merged."""
+        if self.pull_request(number).state == "open":
+            self._client.write("PATCH", f"{self._path}/pulls/{number}", {"state": "closed"})
+
+    def log_end(self, check: Check, chars_max: int) -> str:
+        """Return the end of a job's log, or an empty string if it has expired or is not readable."""
+        if check.job_id is None:
+            return ""
+        try:
+            with self._client.download(f"{self._path}/actions/jobs/{check.job_id}/logs") as chunks:
+                return logs.end_of(chunks, chars_max)
+        except ForgeUnavailable:
+            raise
+        except ForgeError:
+            return ""
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._client.close()
+
+    def _repository(self) -> documents.Repository:
+        return self._client.get(self._path, documents.Repository)
+
+    def _configured_name(self, repository: str) -> str:
+        """Return `self.repository` for any spelling of this repository's name, and for its new name."""
+        name = repository.lower()
+        is_same = name == self.repository.lower() or name == self._repository().full_name.lower()
+        return self.repository if is_same else repository
+
+
+def first_match(pulls: Iterable[documents.PullRequest], branch: str, into: str) -> PullRequest | None:
+    """Return the first pull request from one branch of the repository into another."""
+    own = (pull.converted() for pull in pulls if not pull.is_from_fork)
+    return next((pull for pull in own if (pull.branch, pull.into) == (branch, into)), None)
+
+
+def latest_statuses(statuses: Iterable[documents.Status]) -> list[Check]:
+    """Return the newest status of each name."""
+    latest = {status.context: status for status in sorted(statuses, key=lambda status: status.id)}
+    return [status.converted() for status in latest.values()]
+
+
+def _shortened(body: str) -> str:
+    """Remove the middle of a text that GitHub would refuse. Markers and links are at its ends."""
+    half = BODY_CHARS_MAX // 2
+    return body if len(body) <= BODY_CHARS_MAX else f"{body[:half]}\n\n[…]\n\n{body[-half:]}"

@@ -1,0 +1,70 @@
+"""Send single HTTP requests through the user's proxy, with the user's CA certificates.
+
+This uses httpx's transports directly, because its client logs URLs, and a log's URL can contain a signature.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from typing import Final
+
+import httpx
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.proxies import proxy_for
+from tessera.swarm.forges.model import ForgeError, ForgeUnavailable
+
+CONNECT_SECONDS: Final = 10.0
+READ_SECONDS: Final = 60.0  # Gitea merges a pull request before it responds
+_HEADERS: Final = {"user-agent": "tessera", "accept-encoding": "gzip"}
+
+
+class Transport:
+    """Connection pools for any host. Thread-safe."""
+
+    def __init__(self, read_seconds: float = READ_SECONDS) -> None:
+        self._timeout = httpx.Timeout(read_seconds, connect=min(read_seconds, CONNECT_SECONDS)).as_dict()
+        self._pools: dict[tuple[bool, str | None], httpx.HTTPTransport] = {}
+        self._lock = threading.Lock()
+
+    @contextmanager
+    def stream(
+        self, method: str, url: httpx.URL, headers: Mapping[str, str], body: object = None
+    ) -> Iterator[httpx.Response]:
+        """Send a request, with `body` as JSON, and provide the unread response. Do not follow redirects."""
+        request = httpx.Request(
+            method, url, headers={**_HEADERS, **headers}, json=body, extensions={"timeout": self._timeout}
+        )
+        try:
+            with closing(self._pool(url).handle_request(request)) as response:
+                response.request = request
+                yield response
+            return
+        except (httpx.HTTPError, UnicodeError) as error:  # its message may quote a header
+            is_untrusted, cause = "CERTIFICATE_VERIFY_FAILED" in str(error), type(error).__name__
+        if is_untrusted:
+            raise ForgeError(
+                f"the certificate of {url.host} is not trusted: set SSL_CERT_FILE to a CA certificate that"
+                " signed it"
+            )
+        raise ForgeUnavailable(f"{url.host} did not respond ({cause}): check the network and any proxy")
+
+    def close(self) -> None:
+        """Close the connections."""
+        with self._lock:
+            while self._pools:
+                self._pools.popitem()[1].close()
+
+    def _pool(self, url: httpx.URL) -> httpx.HTTPTransport:
+        try:
+            key = is_tls, proxy = url.scheme == "https", proxy_for(str(url))
+            with self._lock:
+                if key not in self._pools:
+                    self._pools[key] = httpx.HTTPTransport(verify=is_tls, proxy=proxy)
+                return self._pools[key]
+        except InvalidRequest as error:
+            raise ForgeError(error.detail) from None
+        except OSError as error:
+            raise ForgeError(f"cannot load CA certificates ({error.strerror}): check SSL_CERT_FILE") from None
