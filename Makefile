@@ -1,6 +1,6 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
-.PHONY: help demo quick test system-programs tmux git-filters cargo bubblewrap postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check lint format docs \
+.PHONY: help demo quick test system-programs tmux git-filters cargo bubblewrap postgres chromium browser pictures typescript agent-programs cloudflare forges agents mcp-conformance check lint format docs \
 	test-conventions test-packages test-backends test-slow suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 # Prefer the system's Python if it is new enough. It is an optimized build, unlike pyenv's default.
@@ -22,6 +22,9 @@ TIMES ?= 50
 # The suite restarts an external service, so it runs serially by default.
 SUITE_PROCESSES ?= 0
 SUITE ?= conformance
+GITEA_VERSION := 1.25.5
+# Of the npm package @octokit/openapi, which has GitHub's OpenAPI description.
+GITHUB_API_VERSION := 24.0.0
 # The conformance tests that `make test` runs through the Cloudflare Worker.
 THROUGH_THE_EDGE := $(addprefix conformance/,service/test_t11_mcp.py service/test_t22_pages.py test_st03_objects.py)
 # Those that it runs on D1. The whole suite takes several minutes there: make suite BACKEND=d1
@@ -57,7 +60,7 @@ quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or Postg
 	$(IN_MEMORY) $(BIN)/python -m pytest $(QUICK) -m 'not external' --numprocesses 2 --dist loadfile
 
 test:  ## run all checks, and all tests except the slowest
-	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare
+	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare forges
 	$(MAKE) --no-print-directory --jobs 2 test-packages test-backends
 
 # Keeping every temporary directory would take 4 GB, and pytest lists them all to name the next one.
@@ -109,6 +112,8 @@ typescript: .venv/dev .venv/typescript
 agent-programs: .venv/agents/installed
 
 cloudflare: .venv/cloudflare/installed
+
+forges: .venv/gitea/$(GITEA_VERSION) .venv/github/$(GITHUB_API_VERSION)
 
 check: lint test-conventions  ## lint, and test the docs and source conventions
 
@@ -181,7 +186,7 @@ bench-postgres: .venv/dev .venv/bench  ## compare Tessera with other queues on P
 
 soak: .venv/dev  ## run the long race, crash and power-cut tests, and a simulated year
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/system/model tests/system/sizes tests/system/race tests/system/cases tests/system/crash tests/system/powercut tests/messages tests/wake \
-		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm
+		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm tests/system/forges
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/upkeep/test_year.py --capture=no
 
 chaos: .venv/dev  ## kill and freeze nodes, workers and the database under load, on BACKEND=store or postgres
@@ -226,6 +231,20 @@ clean:  ## remove installed and generated files
 	@command -v npm > /dev/null || { echo "the tests of the Cloudflare Workers need npm: install node"; exit 1; }
 	mkdir -p $(@D) && cp $^ $(@D)
 	npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D)
+	touch $@
+
+.venv/gitea/$(GITEA_VERSION): | .venv/base
+	@command -v micromamba > /dev/null || { echo "the forge tests need micromamba, for Gitea: install it (brew install micromamba, or see https://mamba.readthedocs.io)"; exit 1; }
+	rm -rf $(@D)
+	micromamba create --quiet --yes --no-deps --prefix $(CURDIR)/$(@D) --override-channels --channel conda-forge gitea=$(GITEA_VERSION)
+	touch $@
+
+# The whole package unpacks to 400 MB.
+.venv/github/$(GITHUB_API_VERSION): | .venv/base
+	@command -v npm > /dev/null || { echo "the forge tests need npm, for GitHub's OpenAPI description: install node"; exit 1; }
+	rm -rf $(@D) && mkdir -p $(@D)
+	cd $(@D) && npm pack --silent @octokit/openapi@$(GITHUB_API_VERSION) > /dev/null \
+		&& tar -xzf *.tgz --strip-components 2 package/generated/api.github.com.json && rm *.tgz
 	touch $@
 
 .venv/peers/installed: benchmarks/peers/package.json
