@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from acp.schema import ToolCallUpdate
 
+from tessera.swarm.runners.acp_sdk import acp
 from tessera.swarm.runners.live import claude_hook
 from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
 from tessera.swarm.runners.permissions import Request, Rules
@@ -106,7 +106,7 @@ def request_of(worktree: Path, *updates: dict[str, Any]) -> Request:
     """Return the request that results from a tool call's messages."""
     call = ToolCall()
     for update in updates:
-        call.merge(ToolCallUpdate.model_validate({"toolCallId": "1", **update}))
+        call.merge(acp.schema.ToolCallUpdate.model_validate({"toolCallId": "1", **update}))
     return call.request(str(worktree))
 
 

@@ -6,9 +6,8 @@ import asyncio
 from typing import Any
 
 import pytest
-from acp import RequestError
-from acp.schema import UsageUpdate
 
+from tessera.swarm.runners.acp_sdk import acp
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.runners.task_costs import TaskBudget, Used
 from tessera.swarm.runners.turn_usage import TurnUsage
@@ -25,7 +24,7 @@ def new_usage() -> TurnUsage:
 def report(usage: TurnUsage, meta: dict[str, Any], **fields: Any) -> bool:
     """Send a usage update, and return True if it stops the turn."""
     update = {"sessionUpdate": "usage_update", "used": 0, "size": 0, "_meta": meta, **fields}
-    return asyncio.run(usage.observe(UsageUpdate.model_validate(update))) is not None
+    return asyncio.run(usage.observe(acp.schema.UsageUpdate.model_validate(update))) is not None
 
 
 def test_model_requests_add_up_and_malformed_reports_are_ignored() -> None:
@@ -57,5 +56,5 @@ def test_structured_signals_pause_the_account(meta: dict[str, Any], data: Any, s
     """The error's text does not have to describe a limit."""
     usage = new_usage()
     report(usage, meta)
-    signal = usage.limit_behind(RequestError.internal_error(data))
+    signal = usage.limit_behind(acp.RequestError.internal_error(data))
     assert paused_until("Not now.", signal, NOW * 10**6) == (seconds and (NOW + seconds) * 10**6)

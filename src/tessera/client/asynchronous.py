@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, BinaryIO, Protocol, Self
-
-import httpx
+from typing import TYPE_CHECKING, Any, BinaryIO, Protocol, Self
 
 from tessera.client.async_verbs import AsyncVerbs
 from tessera.client.connections import Connections
 from tessera.client.http_messages import Received, Sent, Wire, key_or_none
-from tessera.client.httpx_http import LIMITS, failure, timeout, url_of
 from tessera.client.retries import RETRIES, RetryPolicy
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.proxies import proxy_for
 from tessera.core.runtime import Runtime, real_runtime
+
+if TYPE_CHECKING:  # httpx is slow to load, and a worker on a local store needs only `AsyncTessera`
+    import httpx
 
 
 class AsyncTransport(Protocol):
@@ -112,6 +112,10 @@ class AsyncHttpTransport:
         await self._connections.current().aclose()
 
     async def _send(self, sent: Sent) -> Any:
+        import httpx
+
+        from tessera.client.httpx_http import failure, timeout, url_of
+
         http = self._connections.current()
         if http.is_closed:
             raise Unavailable("the client is closed", definite=True)
@@ -177,6 +181,10 @@ class AsyncClient(AsyncTessera):
 
 def async_transport(wire: Wire, retry_policy: RetryPolicy, runtime: Runtime) -> AsyncHttpTransport:
     """Create an async transport for a service."""
+    import httpx
+
+    from tessera.client.httpx_http import LIMITS
+
     proxy = proxy_for(wire.url)
     connections = Connections(
         lambda: httpx.AsyncClient(

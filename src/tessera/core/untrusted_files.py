@@ -24,9 +24,10 @@ def parent_of(root: Path, relative: str | PurePath, *, create: bool = False) -> 
 
     With `create`, missing directories are created. Raise `OSError` if the path leaves `root`.
     """
-    parts = PurePath(relative).parts
-    if not parts or parts[0].startswith("/") or ".." in parts:
-        raise OSError(errno.EINVAL, f"not a path inside {root}", str(relative))
+    text = str(relative)
+    parts = [part for part in text.split("/") if part not in ("", ".")]  # much faster than pathlib
+    if not parts or text.startswith("/") or ".." in parts:
+        raise OSError(errno.EINVAL, f"not a path inside {root}", text)
     descriptor = os.open(root, _DIRECTORY)
     try:
         for name in parts[:-1]:

@@ -17,7 +17,6 @@ from typing import Final
 from weakref import WeakSet
 
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
-from tessera.plans import ticking
 from tessera.plans.identity import Source, source_in
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
@@ -70,6 +69,8 @@ class Ticks:
         """Tick the user's file, unless commits keep it up to date. `landed` is a commit with the work."""
         if (source := self._source(candidate)) is None:
             return
+        from tessera.plans import ticking  # deferred: it loads the parsers of all plan formats
+
         try:
             file = self._file(source)
             if self._entry(landed, file) is None or self._is_being_edited(file):
@@ -84,6 +85,8 @@ class Ticks:
         file = self._file(source)
         if (entry := self._entry(commit, file)) is None or self._is_being_edited(file):
             return None
+        from tessera.plans import ticking
+
         mode, blob, name = entry
         content = self._git.run("cat-file", "blob", blob)
         try:

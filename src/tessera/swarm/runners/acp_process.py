@@ -11,10 +11,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
-import acp
-
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import named_programs
+from tessera.swarm.runners.acp_sdk import acp
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access

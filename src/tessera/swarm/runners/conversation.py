@@ -9,8 +9,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, cast
 
-import acp
-from acp.schema import (
+from msgspec import Struct
+
+from tessera.core.names import VERSION
+from tessera.swarm.runners.acp_process import START_SECONDS, AcpProcess, CannotStart, error_text
+from tessera.swarm.runners.acp_sdk import (
     AllowedOutcome,
     ClientCapabilities,
     DeniedOutcome,
@@ -18,11 +21,8 @@ from acp.schema import (
     McpServerStdio,
     RequestPermissionResponse,
     TextContentBlock,
+    acp,
 )
-from msgspec import Struct
-
-from tessera.core.names import VERSION
-from tessera.swarm.runners.acp_process import START_SECONDS, AcpProcess, CannotStart, error_text
 from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
 from tessera.swarm.runners.permissions import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.swarm.runners.programs import Program

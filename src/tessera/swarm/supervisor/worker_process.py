@@ -5,9 +5,12 @@ The spec arrives as JSON on stdin. On the command line, other users could read `
 
 from __future__ import annotations
 
+import atexit
+import gc
 import os
 import sys
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -20,9 +23,13 @@ from tessera.swarm.supervisor.progress import TaskProgress, say
 from tessera.worker.circuit_breaker import ImmediateBreaker
 from tessera.worker.command_handler import run_worker, store_environment
 
+YOUNG_OBJECTS_MAX: Final = 30_000  # with the default of 700, imports would trigger hundreds of collections
+
 
 def main() -> None:
     """Run the worker until a signal stops it. The environment names the store and the key."""
+    gc.set_threshold(YOUNG_OBJECTS_MAX)
+    atexit.register(gc.freeze)  # skips the final garbage collection
     spec = msgspec.json.decode(sys.stdin.buffer.read(), type=WorkerSpec)
     url, key_file = os.environ["TESSERA_STORE"], os.environ.get("TESSERA_KEY_FILE") or None
     try:

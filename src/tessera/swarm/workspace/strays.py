@@ -108,12 +108,23 @@ def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
 
 
 def _environments() -> Iterator[tuple[int, Mapping[str, str]]]:
-    """Yield the id and the environment of each of the user's other processes."""
-    for pid in psutil.pids():
+    """Yield the id and the environment of each of the user's other processes that may have `WORKTREE`."""
+    for pid in filter(_may_be_marked, psutil.pids()):
         with suppress(psutil.Error, OSError):  # the process has exited, or is not readable
             process = psutil.Process(pid)
             if pid != os.getpid() and process.uids().real == os.getuid():
                 yield pid, process.environ()
+
+
+def _may_be_marked(pid: int) -> bool:
+    """Return False if a process certainly lacks `WORKTREE`. This is much faster than psutil."""
+    if not psutil.LINUX:
+        return True
+    try:
+        with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
+            return WORKTREE.encode() in file.read()
+    except OSError:  # the process has exited, or is not readable
+        return False
 
 
 def _end(find: Callable[[], list[str]]) -> int:

@@ -1,0 +1,50 @@
+"""Import the Agent Client Protocol (ACP) SDK faster. Import its names from this module.
+
+The SDK has about 300 pydantic models. Pydantic parses the source code of each one to find descriptions for
+its fields, which only a generated JSON schema would show. This module turns that off for the SDK alone.
+"""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import sys
+from contextlib import suppress
+
+__all__ = [
+    "AllowedOutcome",
+    "ClientCapabilities",
+    "DeniedOutcome",
+    "Implementation",
+    "McpServerStdio",
+    "RequestPermissionResponse",
+    "TextContentBlock",
+    "acp",
+]
+
+
+def _skip_field_descriptions() -> None:
+    """Configure the models' base class. Importing it the usual way would first define all the models."""
+    if "acp" in sys.modules or (spec := importlib.util.find_spec("acp")) is None:
+        return
+    sys.modules["acp"] = importlib.util.module_from_spec(spec)
+    try:
+        with suppress(ImportError, AttributeError):  # a release with another layout only loads more slowly
+            base = importlib.import_module("acp._schema_base").BaseModel
+            base.model_config["use_attribute_docstrings"] = False
+    finally:
+        del sys.modules["acp"]
+
+
+_skip_field_descriptions()
+
+import acp  # noqa: E402
+from acp.schema import (  # noqa: E402
+    AllowedOutcome,
+    ClientCapabilities,
+    DeniedOutcome,
+    Implementation,
+    McpServerStdio,
+    RequestPermissionResponse,
+    TextContentBlock,
+)

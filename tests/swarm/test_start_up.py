@@ -1,0 +1,21 @@
+"""What a swarm's worker processes load before their first task."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+_LOAD = """
+import sys
+import tessera.swarm.supervisor.worker_process, tessera.swarm.landing.lander, tessera.swarm.workers
+slow = {"acp", "httpx", "markdown_it", "pydantic", "rich"}.intersection(sys.modules)
+assert not slow, slow
+
+import tessera.swarm.runners.acp
+from acp.schema import PromptRequest
+assert PromptRequest.model_fields["prompt"].description is None, "the SDK was imported without acp_sdk"
+"""
+
+
+def test_workers_load_no_more_than_they_need() -> None:
+    subprocess.run([sys.executable, "-c", _LOAD], check=True)
