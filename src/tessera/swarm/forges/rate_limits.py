@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from email.utils import mktime_tz, parsedate_tz
 from typing import Final
 
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.swarm.forges.model import ForgeUnavailable
 
@@ -32,7 +33,7 @@ class RateLimits:
         if not is_write:
             return
         with self._lock:
-            now = self._runtime.monotonic()
+            now = self._now()
             self._writes_until = max(self._writes_until, now) + self._write_seconds
             delay = self._writes_until - now - WRITE_BURST * self._write_seconds
         if delay > 0:
@@ -48,7 +49,9 @@ class RateLimits:
             or (status == 503 and has_delay)
             or (status == 403 and (is_exhausted or has_delay or "rate limit" in message.lower()))
         )
-        now = _timestamp(headers.get("date", "")) or self._runtime.now_us() / 1e6  # the clocks may differ
+        now = (
+            _timestamp(headers.get("date", "")) or self._runtime.now_us() / SECOND_US
+        )  # the clocks may differ
         waits = []
         if is_exhausted and (reset := _number(headers.get("x-ratelimit-reset", ""))):
             waits.append(reset - now + 1)
@@ -61,17 +64,20 @@ class RateLimits:
             if is_refused:
                 waits.append((1 if any(waits) else FIRST_WAIT_SECONDS) * 2**refusals)
             if waits:
-                until = self._runtime.monotonic() + min(max(waits), WAIT_SECONDS_MAX)
+                until = self._now() + min(max(waits), WAIT_SECONDS_MAX)
                 self._limited_until = max(self._limited_until, until)
         if is_refused:
             raise self._error()
 
+    def _now(self) -> float:
+        return self._runtime.elapsed_us() / SECOND_US
+
     def _raise_if_limited(self) -> None:
-        if self._runtime.monotonic() < self._limited_until:
+        if self._now() < self._limited_until:
             raise self._error()
 
     def _error(self) -> ForgeUnavailable:
-        seconds = max(1, math.ceil(self._limited_until - self._runtime.monotonic()))
+        seconds = max(1, math.ceil(self._limited_until - self._now()))
         return ForgeUnavailable(f"{self._host} has applied a rate limit: waiting until it ends", seconds)
 
 

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from typing import Final
 
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.swarm import config
 from tessera.swarm.forges import documents, logs
@@ -22,7 +23,7 @@ from tessera.swarm.forges.model import (
     PullRequest,
 )
 
-TRUST_SECONDS: Final = 300.0  # how long it takes for a change of an account's access to be noticed
+TRUST_US: Final = 300 * SECOND_US  # how long it takes for a change of an account's access to be noticed
 TITLE_CHARS_MAX: Final = 255
 BODY_CHARS_MAX: Final = 65_000
 
@@ -39,7 +40,7 @@ class RestForge(ABC):
         self._path = f"/repos/{repository}"
         self._login: str | None = None
         self._trust: dict[str, bool] = {}
-        self._trust_until = 0.0
+        self._trust_until_us = 0
 
     @abstractmethod
     def find_pull_request(self, branch: str, into: str) -> PullRequest | None:
@@ -80,8 +81,8 @@ class RestForge(ABC):
             return False
         if name in map(str.lower, self._settings.trusted):
             return True
-        if (now := self._runtime.monotonic()) >= self._trust_until:
-            self._trust, self._trust_until = {}, now + TRUST_SECONDS
+        if (now := self._runtime.elapsed_us()) >= self._trust_until_us:
+            self._trust, self._trust_until_us = {}, now + TRUST_US
         trust = self._trust
         if name not in trust:
             trust[name] = self._may_push(login)
