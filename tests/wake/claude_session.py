@@ -2,8 +2,8 @@
 
 Usage: `claude_session.py CONFIG_DIR SESSION_ID [--deaf] [--print]`
 
-Every received message is logged. Tests change the session's status by editing the session file. `--deaf`
-reads messages and discards them. `--print` simulates `claude -p`.
+Every received message is logged. Tests change the session's status or id by editing the session file.
+`--deaf` reads messages and discards them. `--print` simulates `claude -p`.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ def main() -> None:
         (home / "sessions").mkdir(exist_ok=True)
         staged = home / f"{os.getpid()}.tmp"  # tests read the session file as soon as it exists
         staged.write_text(json.dumps(session))
-        staged.rename(home / "sessions" / f"{os.getpid()}.json")
+        file = staged.rename(home / "sessions" / f"{os.getpid()}.json")
         while True:
             connection, _ = listening.accept()
             with connection, connection.makefile("rb") as lines:
                 for line in lines:
                     if "--deaf" not in options:
-                        take(home, session_id, json.loads(line))
+                        take(home, json.loads(file.read_text())["sessionId"], json.loads(line))
 
 
 def take(home: Path, session_id: str, message: dict[str, object]) -> None:

@@ -37,7 +37,9 @@ class ClaudeSession:
 
     def change(self, **fields: str | None) -> None:
         """Update fields of the session file."""
-        self.file.write_text(json.dumps(json.loads(self.file.read_text()) | fields))
+        staged = self.file.with_suffix(".tmp")  # the session reads the file concurrently
+        staged.write_text(json.dumps(json.loads(self.file.read_text()) | fields))
+        staged.replace(self.file)
 
     def end(self) -> None:
         self.process.kill()
@@ -233,16 +235,20 @@ def test_doctor_detects_a_changed_protocol(
     assert f"{sent['message_id']} but has not started on it: its protocol may have changed" in found.detail
 
 
-def test_crash_during_delivery_is_resolved_by_the_transcript(
-    directory: Path, world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """After a crash, a wake is delivered again only if the session's transcript lacks it."""
+@pytest.fixture
+def own_sessions(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make an in-process service discover only the sessions in `directory`."""
     for name in ("claude", "codex", "opencode"):
         (directory / name).mkdir()
     monkeypatch.setenv("TESSERA_WAKE_FIND", "own")
     monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(directory / "claude"))
     monkeypatch.setenv("CODEX_HOME", str(directory / "codex"))
     monkeypatch.setenv("XDG_CONFIG_HOME", str(directory / "opencode"))
+
+
+@pytest.mark.usefixtures("own_sessions")
+def test_crash_during_delivery_is_resolved_by_the_transcript(directory: Path, world: World) -> None:
+    """After a crash, a wake is delivered again only if the session's transcript lacks it."""
     wake_harness = WakeHarness(directory, world)
     agent = ClaudeSession(directory / "claude", directory / "repos" / "api", "one")
     try:
@@ -268,6 +274,69 @@ def test_crash_during_delivery_is_resolved_by_the_transcript(
             assert len(received(agent.home, "one")) == (0 if was_given else 1)
     finally:
         agent.end()
+        wake_harness.close()
+
+
+@pytest.mark.usefixtures("own_sessions")
+@pytest.mark.parametrize("case", ["temporary id", "older process", "leased"])
+def test_wake_follows_a_conversation_to_an_existing_endpoint(
+    directory: Path, world: World, case: str
+) -> None:
+    """A wake reaches its resumed conversation even if it could not move when the new endpoint was created.
+
+    `claude --continue` starts with a temporary session id, `/resume` changes the id of a process that may be
+    older than the killed one, and a wake stays leased for a while if the service crashes during an attempt.
+    """
+    wake_harness = WakeHarness(directory, world)
+    agents: list[ClaudeSession] = []
+
+    def scan() -> None:
+        world.pass_seconds(1)
+        wake_harness.do(wake_harness.service.dispatcher.refresh(age_us=0))
+
+    def start(session_id: str) -> ClaudeSession:
+        agents.append(ClaudeSession(directory / "claude", directory / "repos" / "api", session_id))
+        scan()
+        return agents[-1]
+
+    def send_and_kill(agent: ClaudeSession) -> str:
+        agent.change(status="busy")
+        live = wake_harness.call("endpoints", live=True)["endpoints"]
+        (endpoint_id,) = [row["endpoint_id"] for row in live if row["name"] == "claude one"]
+        message_id: str = wake_harness.send(f"k{agent.process.pid}", endpoint_id=endpoint_id)["message_id"]
+        agent.end()
+        return message_id
+
+    def expect_delivery(message_id: str) -> None:
+        for _ in range(4):
+            wake_harness.pass_seconds(16)
+        assert wake_harness.message(message_id)["deferred_reason"] is None
+
+        def acknowledged() -> bool:
+            wake_harness.pass_seconds(1)
+            return bool(wake_harness.message(message_id)["state"] == "acknowledged")
+
+        until(acknowledged, "the wake to be acknowledged")
+        assert json.dumps(received(directory / "claude", "one")).count(f"[Tessera wake {message_id}") == 1
+
+    try:
+        older = start("other") if case == "older process" else None
+        message_id = send_and_kill(start("one"))
+        if case == "leased":
+            wake_harness.service.store.run(deliveries.claim, message_id)
+            start("one")
+        else:
+            scan()
+            (older or start("temporary")).change(sessionId="one")
+        expect_delivery(message_id)
+        if older is not None:  # Its endpoint is not the newest one with this name.
+            message_id = send_and_kill(older)
+            scan()
+            start("one")
+            expect_delivery(message_id)
+    finally:
+        for agent in agents:
+            agent.end()
         wake_harness.close()
 
 

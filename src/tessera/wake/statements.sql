@@ -58,6 +58,17 @@ select endpoint_id, name, kind, target, harness, repos, ack_mode, max_attempts, 
   activity, owner_pid, owner_start, resume_sha256, registered_at, last_seen, away_since
 from endpoints where name = :name order by registered_at desc, endpoint_id desc limit 1;
 
+-- name: ended_with_wakes
+-- row: EndpointRow
+-- Endpoints that are gone, and session endpoints that were replaced, if they have pending or unacknowledged wakes.
+select endpoint_id, name, kind, target, harness, repos, ack_mode, max_attempts, ack_timeout_ms, state, reason,
+  activity, owner_pid, owner_start, resume_sha256, registered_at, last_seen, away_since
+from endpoints
+where (state = 'gone' or (state = 'replaced' and kind = 'session')) and endpoint_id in (
+  select endpoint_id from messages where state = 'pending'
+  union select endpoint_id from messages where state = 'awaiting_ack')
+order by registered_at, endpoint_id;
+
 -- name: open_endpoints
 -- row: EndpointRow
 -- Every endpoint that has not ended, oldest first.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from typing import Any
 
 from tessera.agent_programs.claude import CLAUDE
 from tessera.wake.client import Client
@@ -27,6 +28,12 @@ def status(home: Home) -> str:
     """Return the status of the only session."""
     (session,) = sessions(home)
     return session.status
+
+
+def is_saved(session: Session, prompt: str) -> bool:
+    """Return True if the session's transcript has `prompt` as a user message."""
+    lines = (line for path in claude.transcripts(session) for line in path.read_bytes().splitlines())
+    return any(b'"type":"user"' in line and prompt.encode() in line for line in lines)
 
 
 def test_a_session_reports_its_status(terminal: Terminals, home: Home, model: Model) -> None:
@@ -72,10 +79,13 @@ def test_a_wake_follows_a_resumed_conversation(terminal: Terminals, home: Home, 
     screen.start("claude")
     end = threading.Event()
     model.script = long_turn(end)
-    screen.enter("Think until you are killed.")
+    prompt = "Think until you are killed."
+    screen.enter(prompt)
     until(lambda: status(home) == "busy", "the turn")
-    wake = home.run("tessera", "wake", "send", "api", "-m", "Still wanted.").split()[0]
     (before,) = sessions(home)
+    # Until the prompt is in the transcript, `--continue` would resume an earlier conversation.
+    screen.wait(lambda: is_saved(before, prompt), "the transcript")
+    wake = home.run("tessera", "wake", "send", "api", "-m", "Still wanted.").split()[0]
     home.run("kill", "-9", str(before.pid))
     end.set()
     model.script = say("Understood.")
@@ -83,11 +93,16 @@ def test_a_wake_follows_a_resumed_conversation(terminal: Terminals, home: Home, 
     screen.enter("claude --continue")
     screen.until(READY["claude"])
 
-    def state() -> str:
-        found: str = client.call("message", message_id=wake)["message"]["state"]
+    def message() -> dict[str, Any]:
+        found: dict[str, Any] = client.call("message", message_id=wake)["message"]
         return found
 
-    until(lambda: state() == "acknowledged", "the wake to be taken up")
+    try:
+        screen.wait(lambda: message()["state"] == "acknowledged", "the wake to be acknowledged")
+    except AssertionError as error:
+        error.add_note(f"the wake: {message()}\nthe endpoints: {client.call('endpoints')['endpoints']}")
+        error.add_note(f"the killed session: {before}\nthe live sessions: {sessions(home)}")
+        raise
     (after,) = sessions(home)
     assert (after.session_id, after.pid != before.pid) == (before.session_id, True)
     assert model.times_seen(wake) == 1

@@ -36,6 +36,10 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
 
     A session that runs inside an attached terminal uses that terminal's endpoint. Any other session gets its
     own endpoint if it accepts messages, runs in a known repository and was not detached by the user.
+
+    Every call also moves the wakes that are left on the session's ended endpoints. Doing that only for a new
+    endpoint would miss some: `claude --continue` reports a temporary session id before the resumed one, and a
+    wake cannot move while it is leased.
     """
     # Of several sessions in one terminal, the outermost comes first.
     found = sorted(found, key=lambda entry: len(entry.ancestry))
@@ -43,6 +47,7 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     rows: list[EndpointRow] = tx.all("open_endpoints")
     attached = [row for row in rows if row.kind != states.FOUND_KIND]
     discovered = [row for row in rows if row.kind == states.FOUND_KIND]
+    ended: list[EndpointRow] = tx.all("ended_with_wakes")
     bound: dict[str, str] = {}
     steps: list[_Step] = []
     for entry in found:
@@ -52,11 +57,13 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
             for row in discovered
             if row.name == session.name or (row.name not in names and _is_process(row, session))
         ]
+        left = [row for row in ended if row.name == session.name]
         terminal = _terminal(entry, attached)
         if terminal is not None:
             takes_messages = not session.trouble and _may_take_messages(terminal, session)
             if takes_messages and terminal.endpoint_id not in bound.values():
                 bound[session.name] = terminal.endpoint_id
+                earlier += left
             step = _step(tx, session, terminal, terminal, earlier)
         elif session.trouble or entry.repo is None:
             continue
@@ -68,11 +75,9 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
                 last: EndpointRow | None = tx.one("endpoint_last_named", name=session.name)
                 if last is not None and last.state == states.DETACHED and _is_process(last, session):
                     continue
-                if last is not None and last.state == states.GONE:
-                    earlier.append(last)
             endpoint = _endpoint(tx, session, entry.repo, same)
             bound[session.name] = endpoint.endpoint_id
-            step = _step(tx, session, endpoint, same, earlier)
+            step = _step(tx, session, endpoint, same, earlier + left)
         discovered = [row for row in discovered if row not in earlier]
         steps.append(step)
     for step in steps:
