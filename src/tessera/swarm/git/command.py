@@ -165,6 +165,10 @@ class Git:
         """Return True if `descendant` is `commit` or has it in its history."""
         return commit == descendant or self.succeeds("merge-base", "--is-ancestor", commit, descendant)
 
+    def merges_cleanly(self, one: str, other: str) -> bool:
+        """Return True if two commits merge without conflicts. Before git 2.38, False may be wrong."""
+        return self.is_ancestor(one, other) or self.succeeds("merge-tree", "--write-tree", one, other)
+
     def refs(self, *args: str) -> dict[str, str]:
         """Map the full names of refs to their object ids. `args` are passed to `git for-each-ref`."""
         lines = self.run("for-each-ref", "--format=%(refname) %(objectname)", *args).splitlines()

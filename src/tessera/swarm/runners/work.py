@@ -13,6 +13,7 @@ from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
 from tessera.queue.models import Outcome
 from tessera.swarm.git.command import Git
+from tessera.swarm.pull_requests.record import Record
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 # Limits that keep an output below the store's 1 MiB. Those in bytes apply to the text as JSON.
@@ -57,6 +58,7 @@ class Returned(Work, frozen=True, omit_defaults=True):
     task: str = ""  # the id of the user's original task
     summary: str = ""  # the agent's first summary of the work
     causes: tuple[str, ...] = ()  # the `Cause` of each time; earlier releases recorded none
+    pull_request: Record | None = None
 
 
 def output_of(store: Tessera, task: Outcome) -> Any:

@@ -1,0 +1,4 @@
+"""Land branches through pull requests on a forge.
+
+Why: docs/decisions/swarm.md#pull-requests
+"""

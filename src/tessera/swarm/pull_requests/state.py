@@ -1,0 +1,126 @@
+"""The checkpoint of a landing that goes through a pull request, and what others read from it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import StrEnum
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.library import Tessera
+from tessera.queue.models import TaskView
+from tessera.swarm.dependencies import resolution
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.outcomes import Checked
+from tessera.swarm.pull_requests.record import Record
+from tessera.swarm.runners.work import split_brief
+from tessera.worker import Context
+
+KEY: Final = "pull_request"  # in the checkpoint, which other stages share
+
+
+class Awaited(StrEnum):
+    """What a pull request waits for. The values complete "waiting for"."""
+
+    AGENT = "the agent"
+    ANSWER = "an answer"
+    CI = "CI"
+    MERGE = "merge"
+    REVIEW = "review"
+
+
+class Link(Struct, frozen=True):
+    """A task's pull request, for display."""
+
+    number: int
+    url: str
+    waiting_for: Awaited | None  # None if Tessera no longer follows the pull request
+
+    def __str__(self) -> str:
+        return f"pull request {self.url}" + (f": waiting for {self.waiting_for}" if self.waiting_for else "")
+
+
+class State(Struct, omit_defaults=True):
+    """The progress of one landing. Times are in microseconds, by the store's clock."""
+
+    record: Record
+    is_pushed: bool = False  # the branch has this landing's work, or needs nothing of it
+    is_shown: bool = False  # the pull request was still open when it had that work
+    is_unchanged: bool = False  # the agent has changed nothing, and no person has reacted yet
+    checked: Checked | None = None  # the last local check that passed
+    waiting_for: Awaited | None = None
+    fingerprint: str = ""  # of the activity that was last acted on
+    changed_at: int = 0  # when the fingerprint last changed
+    head_at: int = 0  # when the head was first seen
+    failed_at: int = 0  # when a CI job was first seen to have failed on the head
+    tip: str | None = None  # the target's commit that `has_conflict` refers to
+    has_conflict: bool = False
+    refused_at: int = 0  # when the forge last refused to merge, if nothing has happened since
+    refusals: int = 0
+    question_id: str | None = None  # of the open question
+
+    def save(self, context: Context) -> None:
+        """Write the checkpoint if this state differs from it."""
+        saved = context.store.handover(context.lease.task_id).checkpoint
+        if read(saved) != self:
+            context.checkpoint({**(saved if isinstance(saved, dict) else {}), KEY: msgspec.to_builtins(self)})
+
+    def update(self, **fields: Any) -> None:
+        """Replace fields of the record."""
+        self.record = msgspec.structs.replace(self.record, **fields)
+
+    def handle(self, *keys: str) -> None:
+        """Record that something has been acted on."""
+        self.update(handled=tuple(dict.fromkeys((*self.record.handled, *keys))))
+
+
+def read(checkpoint: Any) -> State | None:
+    """Return the state in a landing's checkpoint, if there is one."""
+    try:
+        return msgspec.convert(checkpoint[KEY], State)
+    except (KeyError, TypeError, msgspec.ValidationError):
+        return None
+
+
+def inherited(task: TaskView) -> Record | None:
+    """Return the pull request that an agent's task was sent back with, if any."""
+    returned = split_brief(task.brief)[1]
+    return returned.pull_request if returned else None
+
+
+def record_of(store: Tessera, task: TaskView) -> Record | None:
+    """Return what one task or landing knows about its pull request."""
+    if task.kind != tasks.KIND:
+        return inherited(task)
+    if state := read(store.handover(task.task_id).checkpoint):
+        return state.record
+    with suppress(NotFound):
+        return inherited(store.task(task.brief["task"]))
+    return None
+
+
+def link_of(store: Tessera, task: TaskView) -> Link | None:
+    """Return the pull request of a user's task, given that task or any of its requeues and later rounds."""
+    latest = resolution.resolve(store, task.brief["task"] if task.kind == tasks.KIND else task.task_id)
+    if latest is None or latest.task is None or latest.deciding is None:
+        return None
+    state = read(store.handover(latest.landing.task_id).checkpoint) if latest.landing else None
+    record = state.record if state else inherited(latest.task)
+    if record is None or record.number is None:
+        return None
+    if latest.deciding.state in ("done", "dead", "cancelled"):
+        return Link(record.number, record.url, None)
+    return Link(record.number, record.url, (state and state.waiting_for) or Awaited.AGENT)
+
+
+def waiting(store: Tessera, landings: str, limit: int = PAGE_MAX) -> Iterator[tuple[TaskView, Link]]:
+    """Yield the landings that wait for their pull request, among the first `limit` ready ones of a queue."""
+    for task in store.tasks(landings, "ready", limit=limit).tasks:
+        state = read(store.handover(task.task_id).checkpoint) if task.not_before else None
+        if state and state.waiting_for and state.record.number is not None:
+            yield task, Link(state.record.number, state.record.url, state.waiting_for)

@@ -1,0 +1,69 @@
+"""Write a pull request's description and comments. An agent's text in them triggers nothing on the forge."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from tessera.swarm.forges.model import Comment, Forge
+
+CANCELLED: Final = "cancelled"  # starts the key of the comment with which Tessera closes a pull request
+_MARKER: Final = "<!-- tessera:"
+_JOINER: Final = "\N{WORD JOINER}"  # invisible
+_ACTION: Final = re.compile(
+    r"\b((?:close[sd]?|fix(?:e[sd])?|resolve[sd]?|reopen(?:s|ed)?)\b[\s:*_]*)"
+    r"(?=[\[(<]?(?:(?:[\w.-]+/[\w.-]+)?[#!]\d|GH-\d|https?://\S+/(?:issues|pulls?)/\d))",
+    re.IGNORECASE,
+)
+_MENTION: Final = re.compile(r"(?<![A-Za-z0-9])(@|&#0*64;|&#x0*40;|&commat;)(?=\w)", re.IGNORECASE)
+_SECTION: Final = re.compile(rf"{_MARKER}begin (\w+) -->(.*?){_MARKER}end -->", re.DOTALL)
+
+
+def without_actions(text: str) -> str:
+    """Reword phrases such as "Fixes #12", with which a description or a commit would close an issue."""
+    return _ACTION.sub(lambda match: f"{match[1].rstrip()} issue ", text)
+
+
+def inert(text: str) -> str:
+    """Return text that closes no issue, mentions no account and contains none of Tessera's markers."""
+    return _MENTION.sub(rf"\1{_JOINER}", without_actions(text)).replace("<!--", f"<{_JOINER}!--")
+
+
+def description(summary: str, issue: str | None, facts: Sequence[str]) -> str:
+    """Return Tessera's section of a description. `issue` is a reference such as "#12"."""
+    # The issue comes first, because the summary may leave a code block open.
+    paragraphs = [f"Closes {issue}" if issue else "", inert(summary), inert(" · ".join(facts))]
+    text = "\n\n".join(filter(None, paragraphs))
+    return f"{_MARKER}begin {_digest(text)} -->\n\n{text}\n\n{_MARKER}end -->"
+
+
+def updated(body: str, section: str) -> str:
+    """Replace Tessera's section of a description, unless a person has edited or removed it."""
+    match = _SECTION.search(body)
+    if match is None or match[1] != _digest(match[2]) or section.startswith(f"{_MARKER}begin {match[1]} "):
+        return body
+    return body[: match.start()] + section + body[match.end() :]
+
+
+def is_own(comment: Comment) -> bool:
+    """Return True for Tessera's comments. The author says nothing, since the token may be a person's."""
+    return comment.body.startswith(_MARKER)
+
+
+def own_comments(forge: Forge, comments: Sequence[Comment], key: str) -> list[Comment]:
+    """Return the comments that Tessera has written with a key."""
+    start = f"{_MARKER}{key} "
+    return [each for each in comments if each.body.startswith(start) and each.author == forge.login()]
+
+
+def comment_once(forge: Forge, number: int, key: str, task_id: str, text: str) -> None:
+    """Comment on a pull request, unless it already has the comment with this key about this task."""
+    key = f"{key} {_digest(task_id)}"
+    if not own_comments(forge, forge.comments(number), key):
+        forge.add_comment(number, f"{_MARKER}{key} -->\n\n{inert(text)}")
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(" ".join(text.split()).encode(errors="replace")).hexdigest()[:12]

@@ -1,0 +1,167 @@
+"""Wake the landings whose pull request has changed, and close the pull requests of cancelled tasks.
+
+The watcher only saves time. It keeps nothing that matters, and a landing that it misses wakes by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+from tessera.core.errors import NotFound
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.library.admin_check import is_admin
+from tessera.queue.models import TaskView
+from tessera.swarm import blockers
+from tessera.swarm.dependencies.blocked import tasks_in
+from tessera.swarm.forges.model import Forge, ForgeNotFound, PullRequest
+from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import tasks
+from tessera.swarm.pull_requests import activity, state, texts
+from tessera.swarm.pull_requests.record import BRANCH_PREFIX
+from tessera.swarm.pull_requests.state import State
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor.task_status import find_all
+
+
+@dataclass
+class _Watched:
+    """A landing between two of its leases."""
+
+    attempts: int
+    state: State | None
+    updated_at: str = ""  # of the pull request, when its activity was last read
+    read_at_us: int = 0  # when to read it again
+    tip: str | None = None  # the target's commit that was last tested for conflicts
+
+
+class Watcher:
+    """Watches the pull requests of a spec's queues."""
+
+    def __init__(
+        self, forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
+    ) -> None:
+        assert spec.forge is not None
+        self._forge = forge
+        self._store = store
+        self._spec = spec
+        self._poll_seconds = spec.forge.poll_seconds
+        self._say = say
+        self._runtime = runtime
+        self._landings = [tasks.queue_for(queue) for queue in spec.queues]
+        self._watched: dict[str, _Watched] = {}  # by the landing's id
+        self._cancelled: dict[str, str | None] = {}  # the branch of each cancelled task or landing
+
+    def poll(self) -> None:
+        """Look for changes once. May raise `ForgeError` and the store's errors."""
+        ready = [task for queue in self._landings for task in tasks_in(self._store, queue, "ready")]
+        self._watched = {task.task_id: self._watch(task) for task in ready if task.not_before}
+        listed = self._forge.open_pull_requests()
+        by_branch = {each.branch: each for each in listed if each.branch.startswith(BRANCH_PREFIX)}
+        if self._may_wake:
+            self._wake(by_branch)
+        followed = {each.state.record.branch for each in self._watched.values() if each.state}
+        if others := {branch: each for branch, each in by_branch.items() if branch not in followed}:
+            self._close_cancelled(others)
+
+    @cached_property
+    def _may_wake(self) -> bool:
+        return is_admin(self._store)
+
+    @cached_property
+    def _repository(self) -> Repository:
+        return Repository(Path(self._spec.repository), self._spec.landing, self._say)
+
+    def _watch(self, landing: TaskView) -> _Watched:
+        known = self._watched.get(landing.task_id)
+        if known is not None and known.attempts == landing.attempts:
+            return known
+        return _Watched(landing.attempts, state.read(self._store.handover(landing.task_id).checkpoint))
+
+    def _wake(self, by_branch: Mapping[str, PullRequest]) -> None:
+        waiting = [(key, each, each.state) for key, each in self._watched.items() if each.state]
+        if not waiting:
+            return
+        tip = self._fetch_target()
+        unanswered = {
+            question.question_id
+            for queue in self._landings
+            for question in blockers.all_open_questions(self._store, queue)
+        }
+        for task_id, watched, saved in waiting:
+            pull_request = by_branch.get(saved.record.branch)
+            if saved.waiting_for and (
+                pull_request is None
+                or (saved.question_id is not None and saved.question_id not in unanswered)
+                or self._has_activity(watched, saved, pull_request)
+                or self._has_new_conflict(watched, saved, tip)
+            ):
+                self._store.edit_tasks([task_id], delay_seconds=0)
+                watched.state = None  # until its next lease
+
+    def _has_activity(self, watched: _Watched, saved: State, pull_request: PullRequest) -> bool:
+        """Compare the fingerprints. `updated_at` ignores CI and counts whole seconds, so it is only a hint."""
+        if pull_request.head != saved.record.head:
+            return True
+        now_us = self._runtime.now_us()
+        if pull_request.updated_at == watched.updated_at and now_us < watched.read_at_us:
+            return False
+        try:
+            fingerprint = activity.read(self._forge, pull_request).fingerprint
+        except ForgeNotFound:
+            return True
+        pause = activity.pause_seconds(now_us - saved.changed_at, self._poll_seconds)
+        watched.updated_at = pull_request.updated_at
+        watched.read_at_us = now_us + int((pause - self._poll_seconds) * SECOND_US)
+        return fingerprint != saved.fingerprint
+
+    def _has_new_conflict(self, watched: _Watched, saved: State, tip: str | None) -> bool:
+        """Return True if the target has moved, and that may have caused or ended a conflict."""
+        if tip is None or tip in (watched.tip, saved.tip) or saved.record.head is None:
+            return False
+        watched.tip, clone = tip, self._repository.clone
+        with suppress(GitError, GitKilled):
+            if not clone.import_commit(saved.record.head) and self._repository.remote is not None:
+                self._repository.remote.fetch(saved.record.branch)
+            return clone.git.merges_cleanly(tip, saved.record.head) == saved.has_conflict
+        return True
+
+    def _fetch_target(self) -> str | None:
+        remote = self._repository.remote
+        with suppress(GitError, GitKilled):  # the landings report an unreachable remote
+            return remote.fetch(self._repository.target) if remote else None
+        return None
+
+    def _close_cancelled(self, by_branch: Mapping[str, PullRequest]) -> None:
+        store = self._store
+        found = [
+            *(task for queue in self._landings for task in find_all(store, queue, state="cancelled")),
+            *(
+                task
+                for queue in self._spec.queues
+                for task in find_all(store, queue, state="cancelled", text=BRANCH_PREFIX)
+            ),
+        ]
+        self._cancelled = {
+            task.task_id: self._branch_of(task.task_id) for task in found if task.requeued_as is None
+        }
+        for task_id, branch in self._cancelled.items():
+            if branch is not None and (pull_request := by_branch.get(branch)):
+                text = f"The task was cancelled. To continue it and reopen this: `tessera retry {task_id}`"
+                texts.comment_once(self._forge, pull_request.number, texts.CANCELLED, task_id, text)
+                self._forge.close_pull_request(pull_request.number)
+                self._say(f"closed the pull request of a cancelled task: {pull_request.url}")
+
+    def _branch_of(self, task_id: str) -> str | None:
+        if task_id in self._cancelled:
+            return self._cancelled[task_id]
+        with suppress(NotFound):
+            record = state.record_of(self._store, self._store.task(task_id))
+            return record.branch if record else None
+        return None
