@@ -74,7 +74,8 @@ class Gitea(RestForge):
                 if error.status not in (405, 409):
                     raise
                 if "try again later" not in error.reason.lower():
-                    raise MergeRefused(error.reason or str(error)) from None
+                    is_behind = "behind the base" in error.reason
+                    raise MergeRefused(error.reason or str(error), is_behind=is_behind) from None
             if not waits:
                 raise MergeRefused("the pull request has conflicts, or is still being checked for them")
             self.pull_request(number)  # Gitea checks an inactive pull request only when it is read

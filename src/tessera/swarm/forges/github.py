@@ -21,6 +21,10 @@ class _App(Struct):
     slug: str = ""
 
 
+class _Mergeability(Struct):
+    mergeable_state: str = ""
+
+
 class _Output(Struct):
     title: str | None = None
     summary: str | None = None
@@ -96,7 +100,9 @@ class GitHub(RestForge):
             self._client.write("PUT", f"{self._path}/pulls/{number}/merge", document)
         except Rejected as error:
             if error.status in (405, 409, 422):
-                raise MergeRefused(error.reason or str(error)) from None
+                pull = self._client.get(f"{self._path}/pulls/{number}", _Mergeability)
+                is_behind = pull.mergeable_state == "behind"
+                raise MergeRefused(error.reason or str(error), is_behind=is_behind) from None
             raise
 
     def _may_push(self, login: str) -> bool:

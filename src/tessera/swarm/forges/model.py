@@ -34,6 +34,10 @@ class ForgeNotFound(ForgeError):
 class MergeRefused(ForgeError):
     """The pull request cannot be merged now: its head has moved, or the branch's rules are not met."""
 
+    def __init__(self, message: str, *, is_behind: bool = False) -> None:
+        super().__init__(message)
+        self.is_behind = is_behind  # the rules require the branch to contain the latest target
+
 
 class Issue(Struct, frozen=True):
     """An issue. Its text is untrusted unless its author is trusted."""
@@ -164,6 +168,9 @@ class Forge(Protocol):
 
     def close_pull_request(self, number: int) -> None:
         """Close a pull request without merging it."""
+
+    def reopen_pull_request(self, number: int) -> None:
+        """Reopen a closed pull request whose branch still exists."""
 
     def checks(self, commit: str) -> list[Check]:
         """Return the CI jobs of a commit."""

@@ -165,6 +165,10 @@ class RestForge(ABC):
         if self.pull_request(number).state == "open":
             self._client.write("PATCH", f"{self._path}/pulls/{number}", {"state": "closed"})
 
+    def reopen_pull_request(self, number: int) -> None:
+        """Reopen a closed pull request."""
+        self._client.write("PATCH", f"{self._path}/pulls/{number}", {"state": "open"})
+
     def log_end(self, check: Check, chars_max: int) -> str:
         """Return the end of a job's log, or an empty string if it has expired or is not readable."""
         if check.job_id is None:

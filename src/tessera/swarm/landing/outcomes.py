@@ -8,7 +8,17 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from tessera.swarm.pull_requests.record import Record
 from tessera.swarm.runners.work import Cause
+
+
+class Checked(Struct, frozen=True, omit_defaults=True):
+    """The result of the local check or of a CI job, for work that went through a pull request."""
+
+    name: str  # the check's command, or the job's name
+    commit: str
+    result: str = "passed"  # or "failed" or "pending", if a person merged nevertheless
+    tree: str | None = None  # only for the local check, whose commit may never have been pushed
 
 
 class Landed(Struct, frozen=True, omit_defaults=True):
@@ -19,6 +29,10 @@ class Landed(Struct, frozen=True, omit_defaults=True):
     branch: str
     pushed_to: str | None = None
     file_count: int | None = None  # only if the branch also contains the work of other tasks
+    pull_request: str | None = None  # its URL
+    approvers: tuple[str, ...] = ()  # the trusted accounts that approved the pull request's last commit
+    checked: tuple[Checked, ...] = ()
+    left_out: str | None = None  # the task's last commit, if a person merged the pull request without it
 
 
 class SentBack(Struct, frozen=True):
@@ -43,6 +57,8 @@ class NeedsChanges(Struct, frozen=True):
 
     why: str
     cause: Cause = Cause.MERGE_QUEUE
+    commit: str | None = None  # from which the agent continues; default: its own
+    pull_request: Record | None = None  # default: as in the previous round
 
 
 class NeedsApproval(Struct, frozen=True):
