@@ -1,4 +1,4 @@
-"""Fixtures for tests with a forge. Other directories import them with `from tests.forges.fixtures import *`."""
+"""Fixtures for tests with a forge. The `conftest.py` of another directory can import all of them."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from typing import Any
 import pytest
 
 from tests.forges.gitea import Gitea, GiteaTeam, running
+from tests.forges.github.server import GitHub
+from tests.forges.github.team import GitHubTeam
 from tests.forges.proxy import LossyProxy
 from tests.forges.team import Team
 
-__all__ = ["gitea", "gitea_team", "make_team", "proxy", "team"]
+__all__ = ["gitea", "gitea_team", "github_team", "make_team", "proxy", "team"]
 _numbers = count(1)
 _started: list[Gitea] = []
 
@@ -35,7 +37,12 @@ def make_team(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[..., T
 
     def make(kind: str, *arguments: Any, **options: Any) -> Team:
         name = f"project{next(_numbers)}"
-        team = GiteaTeam(request.getfixturevalue("gitea"), name, tmp_path / name)
+        if kind == "gitea":
+            team: Team = GiteaTeam(request.getfixturevalue("gitea"), name, tmp_path / name)
+        else:
+            server = GitHub(tmp_path / f"{name}.git", name)
+            request.addfinalizer(server.close)
+            team = GitHubTeam(server, name, tmp_path / name)
         request.addfinalizer(team.http.close)
         team.set_up(*arguments, **options)
         return team
@@ -43,7 +50,7 @@ def make_team(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[..., T
     return make
 
 
-@pytest.fixture(params=["gitea"])
+@pytest.fixture(params=["gitea", "github"])
 def team(request: pytest.FixtureRequest, make_team: Callable[..., Team]) -> Team:
     """A new repository on each forge. Its `main` requires CI and one approval."""
     return make_team(request.param)
@@ -53,6 +60,12 @@ def team(request: pytest.FixtureRequest, make_team: Callable[..., Team]) -> Team
 def gitea_team(make_team: Callable[..., Team]) -> Team:
     """A new repository on Gitea. Its `main` requires CI and one approval."""
     return make_team("gitea")
+
+
+@pytest.fixture
+def github_team(make_team: Callable[..., Team]) -> Team:
+    """A new repository on the fake GitHub. Its `main` requires CI and one approval."""
+    return make_team("github")
 
 
 @pytest.fixture

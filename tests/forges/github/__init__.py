@@ -1,0 +1,1 @@
+"""A fake GitHub Enterprise Server, modelled on GitHub's documentation and OpenAPI description."""
