@@ -20,7 +20,7 @@ class Branches:
         """Return the prefix for new branches."""
         usual, alternative = BRANCH_PREFIXES
         conflicting = HEADS + usual.rstrip("/")
-        is_taken = any(conflicting in git.refs(conflicting) for git in (self._checkout.git, self._clone.git))
+        is_taken = any(git.resolve(conflicting) for git in (self._checkout.git, self._clone.git))
         return alternative if is_taken else usual
 
     @staticmethod
@@ -64,11 +64,12 @@ class Branches:
         """
         is_gone = True
         for git in (self._checkout.git, self._clone.git):
-            line = git.text("for-each-ref", "--format=%(objectname) %(worktreepath)", HEADS + branch)
-            commit, _, worktree = line.partition(" ")
-            if commit:
-                is_obsolete = not worktree and git.is_ancestor(commit, if_part_of)
-                is_gone &= is_obsolete and git.succeeds("update-ref", "-d", HEADS + branch, commit)
+            if commit := git.resolve(HEADS + branch):
+                is_gone &= (
+                    git.is_ancestor(commit, if_part_of)
+                    and not git.text("for-each-ref", "--format=%(worktreepath)", HEADS + branch)
+                    and git.succeeds("update-ref", "-d", HEADS + branch, commit)
+                )
         return is_gone
 
     def collect_garbage(self) -> None:

@@ -152,11 +152,9 @@ class Clone:
             *("--template=", "--origin=origin", "--", str(self._checkout.git_dir), str(partial)),
             pass_fds=[lock],
         )
-        git = Git(partial, None, env)
-        git.run("config", "--remove-section", "remote.origin")
-        git.run("config", "--unset", "core.bare")  # with `worktreeConfig` it would apply to every worktree
-        git.run("config", "extensions.worktreeConfig", "true")
-        git.run("config", "--worktree", "core.bare", "true")
+        # `_write_config` drops the remote, and `core.bare`, which would apply to every worktree.
+        with atomic_write(partial / "config.worktree") as file:
+            file.write(settings.formatted([("core.bare", "true")]))
         partial.rename(self.git_dir)
 
     def _copy_settings(self) -> None:

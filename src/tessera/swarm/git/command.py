@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import real_runtime
+from tessera.swarm.git import ref_files
 
 NETWORK_SECONDS: Final = 600.0  # time limit of a fetch or push
 LOCK_TRIES: Final = 5
@@ -52,6 +53,9 @@ _OVERRIDES: Final = (
     "merge.verifySignatures=false",
     "rerere.enabled=false",
     "submodule.recurse=false",
+)
+_READ_ONLY: Final = frozenset(
+    ("cat-file", "diff-files", "diff-index", "diff-tree", "log", "ls-files", "merge-base", "rev-list")
 )
 _NO_HOOKS: Final = f"core.hooksPath={os.devnull}"  # `--no-verify` skips only some hooks
 
@@ -92,7 +96,7 @@ class Git:
     env: Mapping[str, str] = field(default_factory=environment)
     on_locked: Callable[[], object] = lambda: None  # removes stale lock files before a retry
     settings: Sequence[str] = ()  # additional ones, as `key=value`
-    synchronize: Callable[[], object] = lambda: None  # called before and after each command
+    synchronize: Callable[[], object] = lambda: None  # called before each command, and after changes
     # Given a command's name and `work_tree`, provides the directory that the command uses instead.
     files_for: Callable[[str, Path], AbstractContextManager[Path]] = lambda _, path: nullcontext(path)
 
@@ -123,7 +127,8 @@ class Git:
                 git = replace(self, work_tree=work_tree)
                 argv = ["git", *options, *git._location(), *args]
                 result = git._execute(argv, stdin, {**self.env, **(env or {})}, timeout, pass_fds)
-            self.synchronize()
+            if name not in _READ_ONLY:
+                self.synchronize()
             if result is None:
                 raise GitError(f"git {name} did not finish within {timeout:g} seconds")
             code = result.returncode
@@ -158,6 +163,12 @@ class Git:
 
     def resolve(self, revision: str) -> str | None:
         """Return the id of the commit that a revision names, or None if there is no such commit."""
+        if self.git_dir is not None and revision.startswith(("HEAD", "refs/heads/")):  # saves a process
+            self.synchronize()
+            if commit := ref_files.loose_commit(self.git_dir, revision):
+                return commit
+            if ref_files.is_absent(self.git_dir, revision):
+                return None
         args = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{revision}^{{commit}}")
         return self.text(*args, exit_codes=(0, 1)) or None
 
@@ -171,12 +182,22 @@ class Git:
 
     def refs(self, *args: str) -> dict[str, str]:
         """Map the full names of refs to their object ids. `args` are passed to `git for-each-ref`."""
+        self.synchronize()
+        git_dir = self.git_dir
+        if git_dir and args and all(arg.endswith("/") and ref_files.is_absent(git_dir, arg) for arg in args):
+            return {}
         lines = self.run("for-each-ref", "--format=%(refname) %(objectname)", *args).splitlines()
         return {name: commit for name, _, commit in (os.fsdecode(line).rpartition(" ") for line in lines)}
 
-    def changed_files(self, before: str, after: str, *options: str) -> list[str]:
-        """Return the paths that differ between two commits. `options` are passed to `git diff-tree`."""
-        return self.fields("diff-tree", "-r", "-z", "--name-only", "--no-renames", *options, before, after)
+    def changed_files(self, before: str, after: str) -> list[str]:
+        """Return the paths that differ between two commits."""
+        return self.fields("diff-tree", "-r", "-z", "--name-only", "--no-renames", before, after)
+
+    def changed_and_added_files(self, before: str, after: str) -> tuple[list[str], list[str]]:
+        """Return the paths that differ between two commits, and those of them that `before` lacks."""
+        fields = self.fields("diff-tree", "-r", "-z", "--name-status", "--no-renames", before, after)
+        statuses, names = fields[::2], fields[1::2]
+        return names, [name for status, name in zip(statuses, names, strict=True) if status == "A"]
 
     def is_enabled(self, setting: str) -> bool:
         """Return True if a boolean git setting is true."""

@@ -12,6 +12,8 @@ from tessera.core import untrusted_files
 SYMBOLIC: Final = "ref: "
 OBJECT_ID: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 TEXT_BYTES_MAX: Final = 100_000_000
+_SEARCHED_BYTES_MAX: Final = 1_000_000  # git searches a larger `packed-refs` faster
+_BRANCH: Final = re.compile(r"refs/heads/[\w/+-]+(\.[\w+-][\w/+-]*)*", re.ASCII)  # no revision syntax
 _ON_BRANCH: Final = re.compile(SYMBOLIC + r"(refs/[^\x00-\x20~^:]+)")
 
 
@@ -38,6 +40,41 @@ def resolve(git_dir: Path, ref: str) -> str | None:
 def head_commit(git_dir: Path) -> str | None:
     """Return the object id to which HEAD leads, or None."""
     return resolve(git_dir, head_ref(git_dir) or "HEAD")
+
+
+def loose_commit(git_dir: Path, revision: str) -> str | None:
+    """Return the commit of HEAD or of a full branch name if a file holds it. Otherwise only git can tell."""
+    value = text(git_dir, "HEAD") if revision == "HEAD" else SYMBOLIC + revision
+    if value and value.startswith(SYMBOLIC):
+        ref = value.removeprefix(SYMBOLIC)
+        value = text(_common(git_dir), ref) if _BRANCH.fullmatch(ref) else None
+    return value if value and OBJECT_ID.fullmatch(value) else None
+
+
+def is_absent(git_dir: Path, name: str) -> bool:
+    """Return True if a branch certainly does not exist. A name that ends in a slash means any below it."""
+    if not _BRANCH.fullmatch(name):
+        return False
+    common = _common(git_dir)
+    path = os.path.join(common, name)
+    try:
+        if os.listdir(path) and name.endswith("/"):
+            return False
+    except FileNotFoundError:
+        if os.path.islink(path) or not os.path.isdir(os.path.join(common, "refs", "heads")):
+            return False
+    except OSError:  # the branch has a file, or the refs are not stored in files
+        return False
+    # Git packs a ref before it deletes the ref's file, so this order misses none.
+    content = untrusted_files.read(common, "packed-refs", _SEARCHED_BYTES_MAX)
+    if content is None:
+        return not os.path.lexists(common / "packed-refs")
+    return os.fsencode(f" {name}" if name.endswith("/") else f" {name}\n") not in content
+
+
+def _common(git_dir: Path) -> Path:
+    """Return the directory with the branches, which linked worktrees share."""
+    return git_dir / (text(git_dir, "commondir") or "")
 
 
 def packed(git_dir: Path) -> dict[str, str]:

@@ -93,8 +93,10 @@ def _submodules(worktree: Worktree) -> list[str]:
 
 def _nested(worktree: Worktree) -> Iterator[str]:
     """Yield the paths of submodules and nested repositories that contain files."""
-    untracked = worktree.git.fields("ls-files", "--others", "--exclude-standard", "-z")
-    paths = [*_submodules(worktree), *(name.removesuffix("/") for name in untracked if name.endswith("/"))]
+    entries = worktree.git.fields("ls-files", "-t", "--stage", "--others", "--exclude-standard", "-z")
+    tagged = [(entry[0], entry[2:]) for entry in entries]
+    paths = [rest.partition("\t")[2] for tag, rest in tagged if tag != "?" and rest.startswith(_GITLINK)]
+    paths += [rest.removesuffix("/") for tag, rest in tagged if tag == "?" and rest.endswith("/")]
     return (path for path in paths if untrusted_files.names(worktree.path, path))
 
 

@@ -75,8 +75,7 @@ class TargetBranch:
         git = self._checkout.git
         with locked(self._checkout.control_path("landing.lock")):
             self._recover()
-            changes = git.changed_files(before, after), git.changed_files(before, after, "--diff-filter=A")
-            if obstacle := self.obstacle(*changes):
+            if obstacle := self.obstacle(*git.changed_and_added_files(before, after)):
                 return obstacle
             if git.resolve(HEADS + self.name) != before:  # a merge would restore commits that were reset away
                 return f"{self.name} has moved"

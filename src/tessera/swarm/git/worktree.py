@@ -113,7 +113,7 @@ class Worktree:
 
     def head(self) -> str:
         """Return the checked-out commit."""
-        return self.git.text("rev-parse", "--verify", "HEAD")
+        return self.git.resolve("HEAD") or self.git.text("rev-parse", "--verify", "HEAD")  # raises the error
 
     def branch(self) -> str | None:
         """Return the checked-out branch, or None if HEAD is detached."""
@@ -140,7 +140,8 @@ class Worktree:
 
     def reset(self, commit: str) -> None:
         """Check out a commit on a detached HEAD, discarding changes to tracked files."""
-        self.git.run("update-ref", "--no-deref", "HEAD", commit)
+        if self._exchange.branch_ref() is not None:  # otherwise HEAD is always detached
+            self.git.run("update-ref", "--no-deref", "HEAD", commit)
         self.git.run("reset", "--quiet", "--hard", commit)
 
     @contextmanager
@@ -315,8 +316,11 @@ class Worktree:
 
     def _modified(self) -> list[str]:
         """Return the tracked files that differ from the index, without files that have conflicts."""
+        diff = ("diff-files", "--name-status", "--ignore-submodules", "-z")
+        if not self.git.run(*diff):  # without a refresh, this also lists files that only have a new time
+            return []
         self.git.run("update-index", "--unmerged", "--refresh", exit_codes=(0, 1))
-        fields = self.git.fields("diff-files", "--name-status", "--ignore-submodules", "-z")
+        fields = self.git.fields(*diff)
         changes = list(zip(fields[::2], fields[1::2], strict=True))
         conflicts = {name for status, name in changes if status == "U"}
         return [name for _, name in changes if name not in conflicts]

@@ -44,8 +44,7 @@ class Destination:
 
     def require_clear(self, before: str, after: str) -> None:
         """Raise `Blocked` if the user's changes are in the way of the changes between two commits."""
-        git = self._repository.clone.git
-        changes = git.changed_files(before, after), git.changed_files(before, after, "--diff-filter=A")
+        changes = self._repository.clone.git.changed_and_added_files(before, after)
         if obstacle := self._branch.obstacle(*changes):
             raise Blocked(Kind.CHECKOUT, obstacle)
 

@@ -1,0 +1,66 @@
+"""Branches that are read from files, to save a git process, agree with what git reports."""
+
+from __future__ import annotations
+
+from unittest import mock
+
+from tessera.swarm.git import ref_files
+from tessera.swarm.git.command import Git
+from tests.swarm.project import Project
+
+NAMES = (
+    "main",
+    "main~1",
+    "topic",
+    "topic/1",
+    "topic/1.0",
+    "topic/10",
+    "alias",
+    "gone",
+    "gone/1",
+    "../../HEAD",
+)
+PREFIXES = ("refs/heads/topic/", "refs/heads/top/", "refs/heads/gone/", "refs/heads/main/")
+
+
+def answers(git: Git) -> list[object]:
+    revisions = ("HEAD", "HEAD~1", *(f"refs/heads/{name}" for name in NAMES))
+    return [*map(git.resolve, revisions), *map(git.refs, PREFIXES)]
+
+
+def assert_agreement(git: Git) -> None:
+    with mock.patch.multiple(ref_files, loose_commit=lambda *_: None, is_absent=lambda *_: False):
+        expected = answers(git)
+    assert answers(git) == expected
+
+
+def test_loose_packed_and_symbolic_branches(project: Project) -> None:
+    git_dir = project.path / ".git"
+    git, linked = Git(git_dir), Git(git_dir / "worktrees" / "present")
+    for name in ("topic/1.0", "topic/10", "gone/1"):
+        project.git("branch", name)
+    project.git("symbolic-ref", "refs/heads/alias", "refs/heads/main")
+    project.git("pack-refs", "--all")
+    assert_agreement(git)
+
+    project.commit("README", "Changed")  # the packed `main` is now out of date
+    project.git("branch", "--delete", "gone/1")
+    assert_agreement(git)
+    assert_agreement(linked)
+
+    project.git("switch", "--quiet", "--detach")
+    head = project.git("rev-parse", "HEAD")
+    with mock.patch.object(Git, "run", side_effect=AssertionError("git was started")):
+        assert git.resolve("HEAD") == linked.resolve("refs/heads/main") == head
+        assert (git.resolve("refs/heads/topic"), git.refs("refs/heads/gone/")) == (None, {})
+
+
+def test_files_say_nothing_about_a_reftable(tmp_path) -> None:
+    """Git 2.45 and newer can store refs in tables, and then leave only these placeholders."""
+    (tmp_path / "refs").mkdir()
+    (tmp_path / "refs" / "heads").write_text("this repository uses the reftable format\n")
+    (tmp_path / "HEAD").write_text("ref: refs/heads/.invalid\n")
+
+    for name in ("HEAD", "refs/heads/main", "refs/heads/topic/"):
+        assert ref_files.loose_commit(tmp_path, name) is None
+        assert not ref_files.is_absent(tmp_path, name)
