@@ -43,7 +43,7 @@ SLOW := $(addprefix tests/,system/sizes/test_sizes.py system/chaos/test_storm.py
 	service/openapi/test_schemathesis.py service/test_lifecycle.py storage/test_postgres_standby.py \
 	lite/test_crash.py lite/test_verifiers.py wake/test_crash.py)
 # The tests that `make quick` runs.
-QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover records files recall triage \
+QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover transcripts records files recall triage \
 	retention mcp cli/test_front_page.py cli/test_help.py system/test_import_cycles.py)
 # $(call needs,WHO,PROGRAMS): install missing programs as root; otherwise report them.
 needs = @for program in $(2); do command -v $$program > /dev/null \

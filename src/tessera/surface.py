@@ -258,6 +258,14 @@ _ROWS: tuple[Row, ...] = (
         _QUEUE, "instructions show", "GET",
     ),
     Row(
+        "transcripts.operations.append_transcript", "AppendTranscript", "TranscriptAppended",
+        "/v1/transcripts", _HOLDER, "work",
+    ),
+    Row(
+        "transcripts.operations.transcript", "ReadTranscript", "Transcript",
+        "/v1/tasks/{task_id}/transcript", _QUEUE, "logs", "GET",
+    ),
+    Row(
         "queue.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",
         status=201,
     ),

@@ -143,6 +143,8 @@ FILES = {
 }
 # Operations tested elsewhere: those that stream rows, and those that need an id that this script lacks.
 TESTED_ELSEWHERE = {
+    "append_transcript",
+    "transcript",
     "change",
     "export_entries",
     "import_entries",

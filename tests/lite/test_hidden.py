@@ -59,6 +59,10 @@ CALLS: dict[str, Call] = {
     "handover": lambda key, queue, task: key.handover(task),
     "note": lambda key, queue, task: key.note("text", task),
     "notes": lambda key, queue, task: key.notes(queue=queue),
+    "append_transcript": lambda key, queue, task: key.append_transcript(
+        task, 1, 1, [{"kind": "message", "text": "Done."}]
+    ),
+    "transcript": lambda key, queue, task: key.transcript(task),
     "ask": lambda key, queue, task: key.ask(task, 1, "why"),
     "questions": lambda key, queue, task: key.questions(task),
     "instructions": lambda key, queue, task: key.instructions(queue),

@@ -178,7 +178,7 @@ def test_removal_survives_a_crash_at_any_point(tmp_path: Path) -> None:
     result.
     """
     points = points_of_retention()
-    assert len(points) == 16
+    assert len(points) == 18
     world, left = World(), tmp_path / "left"
     left.mkdir()
 
@@ -197,6 +197,7 @@ def test_removal_survives_a_crash_at_any_point(tmp_path: Path) -> None:
     for task_id in ("a", "b"):
         store.enqueue(queue="q", kind="k", brief={}, task_id=task_id)
         assert store.claim("q", "w")
+        store.append_transcript(task_id, 1, 1, [{"kind": "message", "text": "Done."}])
         store.submit(task_id, 1, {}, f"own-{task_id}")
     for what, name in TARGETS:
         store.set_retention(what, name, 0)
@@ -214,7 +215,7 @@ def test_removal_survives_a_crash_at_any_point(tmp_path: Path) -> None:
 
 TARGETS = (
     ("outputs", "q"), ("tasks", "q"), ("events", "q"), ("items", "f"), ("records", "facts"),
-    ("objects", "nouns"),
+    ("objects", "nouns"), ("transcripts", "q"),
 )  # fmt: skip
 
 

@@ -195,6 +195,10 @@ REQUEST_FIELDS: dict[str, Callable[[OperationData], dict[str, Any]]] = {
     "handover": lambda data: {"{task_id}": data.ready()},
     "note": lambda data: {"task_id": data.ready(), "text": "It is b.py."},
     "notes": lambda data: {"task_id": data.ready()},
+    "append_transcript": lambda data: _lease(
+        data, first_number=1, entries=[{"kind": "message", "text": "Done."}]
+    ),
+    "transcript": lambda data: {"{task_id}": data.ready()},
     "ask": lambda data: _lease(data, question="Which one?"),
     "answer": lambda data: {"{question_id}": data.question(), "answer": 1},
     "question": lambda data: {"{question_id}": data.question()},

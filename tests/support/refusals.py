@@ -71,6 +71,8 @@ REFUSALS: dict[str, set[str]] = {
     "note": {"invalid_request", "not_found", "forbidden"},
     "notes": {"invalid_request", "not_found", "forbidden"},
     "ask": _LEASE,
+    "append_transcript": _LEASE,
+    "transcript": {"invalid_request", "not_found", "forbidden"},
     "answer": {"invalid_request", "not_found", "forbidden", "scope_denied", "invalid_state"},
     "question": {"invalid_request", "not_found", "forbidden"},
     "questions": {"invalid_request", "not_found", "forbidden"},

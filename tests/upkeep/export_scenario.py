@@ -22,7 +22,7 @@ CARRIED = (
     "unique_keys", "missing_inputs", "task_edits", "results", "jobs", "notes", "questions", "progress",
     "instructions", "limits", "limit_states", "schedules", "records", "record_heads", "nouns", "reflexes",
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
-    "object_heads", "blobs", "chunks",
+    "object_heads", "blobs", "chunks", "transcripts",
 )  # fmt: skip
 REBUILT = (
     "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
@@ -204,6 +204,8 @@ class Scenario:
         self.submit(self.claim("flow", "third"))
 
         lease = self.lease("asker", "flow")
+        output = {"kind": "exit", "text": "ü", "label": "check", "exit_code": 2, "omitted_bytes": 9}
+        store.append_transcript("asker", lease.fencing_token, 1, [{"kind": "prompt", "text": ""}, output])
         store.split("asker", lease.fencing_token, [{"task_id": "c", "kind": "c", "brief": {}}])
         self.submit(self.claim("flow", "c"), error="a bug")
         store.park("asker", self.claim("flow", "asker").fencing_token, "Retry c?")

@@ -48,6 +48,7 @@ def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
     store.register_job("held", held.fencing_token, "job", "model")
     store.heartbeat("held", held.fencing_token, progress="half", fraction=0.5, checkpoint={"page": 3})
     store.answer(store.ask("held", held.fencing_token, "why?").question_id, "because")
+    store.append_transcript("held", held.fencing_token, 1, [{"kind": "message", "text": "Done."}])
     store.note("a note", "held")
     store.set_instructions("q", "Read first.")
     claimed("lapsed")

@@ -85,7 +85,7 @@ def test_every_table_is_carried_rebuilt_or_reported() -> None:
     """Every new table must be classified, and each omitted one is reported to the user."""
     omitted = [table for group in OMITTED.values() for table in group]
     assert sorted([*CARRIED, *REBUILT, *omitted]) == sorted(table.name for table in tables())
-    assert (*OMITTED, "feeds", "buckets", "objects", "blobs") == NotExported.__struct_fields__
+    assert (*OMITTED, "feeds", "buckets", "objects", "blobs", "transcripts") == NotExported.__struct_fields__
 
 
 def test_the_scenario_uses_every_column(original: Original) -> None:
@@ -322,12 +322,12 @@ def test_cursors_that_jumped_at_a_restore(new_url: Callable[[str], str], engine:
 def test_pages_of_one_entry(original: Original, what: str, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "copy.db"), runtime=original.world().runtime()) as store:
         store.import_lines(original.lines)
-        page = store.export_entries(what, limit=1, format=2)
+        page = store.export_entries(what, limit=1, format=3)
         entries = page.entries
         while page.next is not None:
-            page = store.export_entries(what, limit=1, after=page.next, format=2)
+            page = store.export_entries(what, limit=1, after=page.next, format=3)
             entries += page.entries
-        assert entries == store.export_entries(what, format=2).entries != []
+        assert entries == store.export_entries(what, format=3).entries != []
 
 
 def test_extreme_documents(store: Tessera, world: World, tmp_path: Path) -> None:

@@ -1320,6 +1320,52 @@ class AsyncVerbs:
         found: models.QueueInstructions = await self._call("instructions", queue=queue)
         return found.instructions
 
+    async def append_transcript(
+        self, task_id: str, fencing_token: int, first_number: int, entries: Iterable[Mapping[str, Any]]
+    ) -> models.TranscriptAppended:
+        """Append entries to the transcript of the current attempt. Repeating a call adds nothing.
+
+        The text is stored as it is given, so remove secrets first.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            first_number: The number of the first of these entries. Each attempt counts from 1.
+            entries: Up to 100 entries. Each has a `text` of up to 64 KiB and a `kind`: "prompt", "message",
+                "thought", "tool", "command", "output", "exit", "permission" or "notice". It may also have a
+                `label`, an `exit_code`, and the `omitted_bytes` that were left out before it.
+
+        Returns:
+            The `attempt`, and the `number` of its last entry.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
+        """
+        return await self._call(
+            "append_transcript",
+            task_id=task_id,
+            fencing_token=fencing_token,
+            first_number=first_number,
+            entries=[dict(entry) for entry in entries],
+        )
+
+    async def transcript(self, task_id: str, *, after: int = 0, limit: int = 100) -> models.Transcript:
+        """Read one page of a task's transcript, oldest first.
+
+        Args:
+            task_id: The task's id.
+            after: The `cursor` of the previous page.
+            limit: The maximum number of items per page, up to 1,000.
+
+        Returns:
+            The `entries`, the `cursor` from which to continue, and whether there are `more`.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        return await self._call("transcript", task_id=task_id, after=after, limit=limit)
+
     async def issue_key(self, **body: Unpack[KeyFields]) -> models.IssuedKey:
         """Create an API key. Requires admin permission.
 
@@ -2583,9 +2629,9 @@ class AsyncVerbs:
         Older data is permanently removed from then on. Call `expired` first to see how much would be removed.
 
         Args:
-            what: The type of data. For a queue: "tasks", "outputs" or "events". For a feed: "items". For a
-                record store: "records". For a bucket: "objects". Only superseded versions of records and
-                objects are removed.
+            what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
+                "items". For a record store: "records". For a bucket: "objects". Only superseded
+                versions of records and objects are removed.
             name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
                 retention period of their own.
             days: The retention period, or None to keep the data forever.
@@ -2614,9 +2660,9 @@ class AsyncVerbs:
         Requires admin permission.
 
         Args:
-            what: The type of data. For a queue: "tasks", "outputs" or "events". For a feed: "items". For a
-                record store: "records". For a bucket: "objects". Only superseded versions of records and
-                objects are removed.
+            what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
+                "items". For a record store: "records". For a bucket: "objects". Only superseded
+                versions of records and objects are removed.
             name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
                 retention period of their own.
             days: The retention period to preview.
@@ -2680,12 +2726,12 @@ class AsyncVerbs:
         Args:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
-                "objects" and "blobs".
+                "objects" and "blobs". Format 3 adds "transcripts".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 2 includes all data. Format 1 leaves out some
-                data, so that older programs can read the export.
+            format: The version of the export format. Format 3 includes all data. Earlier formats leave out
+                some data, so that older programs can read the export.
 
         Returns:
             The `entries` as JSON values, and the `next` cursor, which is None on the last page.

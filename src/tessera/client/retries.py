@@ -19,7 +19,7 @@ IDEMPOTENT: Final = frozenset(
         "define_queue", "pause_queue", "resume_queue", "heartbeat", "reap", "requeue", "register_job",
         "update_job", "revoke_key", "define_schedule", "put_blob", "define_bucket", "define_workspace",
         "define_role",
-        "assign_queue", "define_agent", "claim_next", "claim_task", "recover_claims",
+        "assign_queue", "define_agent", "claim_next", "claim_task", "recover_claims", "append_transcript",
     }
 )  # fmt: skip
 

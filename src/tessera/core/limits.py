@@ -282,3 +282,15 @@ REMOVAL_CHECK_SECONDS: Final = 600  # interval between checks for data past its 
 REMOVAL_RESTART_SECONDS: Final = DAY_SECONDS
 
 INTEGER_MAX: Final = 2**53 - 1  # the largest integer that JavaScript represents exactly
+
+# Transcripts
+TRANSCRIPT_ENTRY_BYTES_MAX: Final = 64 << 10
+TRANSCRIPT_LABEL_CHARS_MAX: Final = 200
+TRANSCRIPT_ENTRIES_PER_APPEND_MAX: Final = 100
+TRANSCRIPT_OMITTED_BYTES_MAX: Final = 2**44  # before one entry
+TRANSCRIPT_HEAD_BYTES: Final = 1 << 20  # kept from the beginning of an attempt
+TRANSCRIPT_TAIL_BYTES: Final = 1 << 20  # kept from its end
+TRANSCRIPT_ENTRY_OVERHEAD_BYTES: Final = 256  # counted for each entry, which also limits their number
+TRANSCRIPT_PAGE_BYTES_MAX: Final = 512 << 10
+TRANSCRIPT_RETENTION_DAYS_DEFAULT: Final = 30
+REMOVED_TRANSCRIPTS_PAGE: Final = 10  # tasks per transaction

@@ -29,12 +29,12 @@ class ExportMethods:
         Args:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
-                "objects" and "blobs".
+                "objects" and "blobs". Format 3 adds "transcripts".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 2 includes all data. Format 1 leaves out some
-                data, so that older programs can read the export.
+            format: The version of the export format. Format 3 includes all data. Earlier formats leave out
+                some data, so that older programs can read the export.
 
         Returns:
             The `entries` as JSON values, and the `next` cursor, which is None on the last page.

@@ -19,9 +19,9 @@ class RetentionMethods:
         Older data is permanently removed from then on. Call `expired` first to see how much would be removed.
 
         Args:
-            what: The type of data. For a queue: "tasks", "outputs" or "events". For a feed: "items". For a
-                record store: "records". For a bucket: "objects". Only superseded versions of records and
-                objects are removed.
+            what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
+                "items". For a record store: "records". For a bucket: "objects". Only superseded
+                versions of records and objects are removed.
             name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
                 retention period of their own.
             days: The retention period, or None to keep the data forever.
@@ -50,9 +50,9 @@ class RetentionMethods:
         Requires admin permission.
 
         Args:
-            what: The type of data. For a queue: "tasks", "outputs" or "events". For a feed: "items". For a
-                record store: "records". For a bucket: "objects". Only superseded versions of records and
-                objects are removed.
+            what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
+                "items". For a record store: "records". For a bucket: "objects". Only superseded
+                versions of records and objects are removed.
             name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
                 retention period of their own.
             days: The retention period to preview.

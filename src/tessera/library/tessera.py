@@ -29,6 +29,7 @@ from tessera.library.recall import RecallMethods
 from tessera.library.records import RecordMethods
 from tessera.library.retention import RetentionMethods
 from tessera.library.schedules import ScheduleMethods
+from tessera.library.transcripts import TranscriptMethods
 from tessera.library.triage import TriageMethods
 from tessera.library.typed_arguments import QueueSettings, TaskFields
 from tessera.library.upkeep import MaintenanceMethods
@@ -70,6 +71,7 @@ class Tessera(
     ScheduleMethods,
     LimitMethods,
     HandoverMethods,
+    TranscriptMethods,
     KeyMethods,
     RecordMethods,
     BlobMethods,

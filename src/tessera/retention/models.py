@@ -10,7 +10,7 @@ from tessera.core.limits import INTEGER_MAX, RETENTION_DAYS_MAX, RETENTION_DAYS_
 from tessera.core.models import Answer, KnownId, Model, NameOrAll
 
 Leaves = Annotated[int, Meta(ge=1, le=INTEGER_MAX)]
-What = Literal["tasks", "outputs", "events", "items", "records", "objects"]
+What = Literal["tasks", "outputs", "transcripts", "events", "items", "records", "objects"]
 Days = Annotated[float, Meta(ge=RETENTION_DAYS_MIN, le=RETENTION_DAYS_MAX)]
 
 
@@ -19,7 +19,7 @@ class SetRetention(Model, frozen=True):
 
     `what` is the type of data. `name` is the queue, feed, record store or bucket that holds the data. The
     name `*` sets the default for all names without their own period. If `days` is null, the data is kept
-    forever.
+    forever. Transcripts are kept for 30 days unless a period is set for them.
     """
 
     what: What

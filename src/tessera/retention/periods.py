@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import cast
+from typing import Final, cast
 
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.errors import InvalidState, NotFound
-from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
+from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, RETENTION_DAYS_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.names import ALL
 from tessera.core.runtime import Runtime
@@ -22,6 +22,9 @@ from tessera.retention.rows import ExpiredCount, ReceiptLog, SweepRow, TermRow
 from tessera.retention.sweeps import RetentionPeriods, Sweep
 from tessera.storage.port import Transaction
 
+# Transcripts have a default period, so "forever" must be stored. No period can be set this long.
+_FOREVER_SECONDS: Final = (RETENTION_DAYS_MAX + 1) * DAY_SECONDS
+
 
 def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: SetRetention) -> Term:
     """Set the retention period for one type of data, or keep that data forever.
@@ -33,7 +36,8 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
     _check_target(tx, caller, request.what, request.name)
     rows: list[TermRow] = tx.all("retention_terms")
     before = next((row for row in rows if (row.what, row.name) == (request.what, request.name)), None)
-    keep_seconds = None if request.days is None else round(request.days * DAY_SECONDS)
+    forever = _FOREVER_SECONDS if request.what == "transcripts" else None
+    keep_seconds = forever if request.days is None else round(request.days * DAY_SECONDS)
     progress: list[SweepRow] = tx.all("retention_progress")
     removed = _removed_by_period(progress, RetentionPeriods(rows)).get((request.what, request.name), 0)
     runtime.reach("set_retention.read")
@@ -109,6 +113,8 @@ def _count(tx: Transaction, sweep: Sweep) -> ExpiredCount:
         return tx.one("count_ended_tasks", queue=sweep.number, until=until)
     if sweep.what == "outputs":
         return tx.one("count_old_outputs", queue=sweep.number, until=until)
+    if sweep.what == "transcripts":
+        return tx.one("count_old_transcripts", queue=sweep.number, until=until)
     if sweep.what == "events":
         last = tx.one("last_seq").value or 0
         return tx.one("count_old_events", queue=sweep.number, before=last, until=until, restored=KEPT_EVENT)
@@ -155,7 +161,7 @@ def _to_model(row: TermRow, removed: int) -> Term:
     return Term(
         what=cast(What, row.what),
         name=row.name,
-        days=row.keep_seconds / DAY_SECONDS,
+        days=None if row.keep_seconds == _FOREVER_SECONDS else row.keep_seconds / DAY_SECONDS,
         set_at=rfc3339(row.set_at),
         removed=removed,
     )

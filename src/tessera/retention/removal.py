@@ -15,11 +15,12 @@ from tessera.retention.models import Removed
 from tessera.retention.other_removal import remove_events, remove_items, remove_objects, remove_records
 from tessera.retention.sweeps import Sweep
 from tessera.retention.task_removal import remove_outputs, remove_tasks
+from tessera.retention.transcript_removal import remove_transcripts
 from tessera.storage.port import Overdue, Transaction
 
 _REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {
     "tasks": remove_tasks, "outputs": remove_outputs, "events": remove_events, "items": remove_items,
-    "records": remove_records, "objects": remove_objects,
+    "records": remove_records, "objects": remove_objects, "transcripts": remove_transcripts,
 }  # fmt: skip
 
 

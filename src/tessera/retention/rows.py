@@ -94,6 +94,7 @@ class TaskRowCounts(Row, frozen=True):
     task_edits: int
     task_keys: int
     missing_inputs: int
+    transcripts: int
     dependents: int
     dependencies: int
 

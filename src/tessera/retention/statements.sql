@@ -117,6 +117,8 @@ select (select count(*) from json_each(:serials) j cross join briefs b on b.seri
   (select count(*) from json_each(:serials) j cross join task_edits b on b.serial = j.value) as task_edits,
   (select count(*) from json_each(:serials) j cross join task_keys b on b.serial = j.value) as task_keys,
   (select count(*) from json_each(:serials) j cross join missing_inputs b on b.serial = j.value) as missing_inputs,
+  (select count(*) from json_each(:serials) j where exists (select 1 from transcripts b where b.serial = j.value))
+    as transcripts,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependency = j.value) as dependents,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependent = j.value
    where b.dependency not in (select value from json_each(:serials))) as dependencies;
@@ -396,3 +398,24 @@ where o.store = :store and n.created_at <= :until;
 select count(*) as number, min(n.created_at) as oldest_at
 from objects o cross join objects n on n.bucket = o.bucket and n.key = o.key and n.version = o.version + 1
 where o.bucket = :bucket and n.created_at <= :until;
+
+-- name: last_task_with_transcript
+-- row: Scalar
+-- The serial of the newest task that has a transcript, or 0 if there is none.
+select coalesce(max(serial), 0) as value from transcripts;
+
+-- name: tasks_with_transcripts
+-- row: Scalar
+-- The given tasks (a JSON array of serials) that have a transcript, oldest first.
+select j.value from json_each(:serials) j where exists (select 1 from transcripts b where b.serial = j.value) order by 1;
+
+-- name: remove_transcripts
+-- Delete the transcripts of the given tasks (a JSON array of serials).
+delete from transcripts where serial in (select value from json_each(:serials));
+
+-- name: count_old_transcripts
+-- row: ExpiredCount
+-- The number of a queue's tasks that have a transcript and finished up to :until, and the earliest finish time.
+select count(*) as number, min(t.updated_at) as oldest_at
+from lanes a cross join json_each('[3,4,5]') s cross join tasks t on t.lane = a.lane and t.state = s.value
+where a.queue = :queue and t.updated_at <= :until and exists (select 1 from transcripts b where b.serial = t.serial);

@@ -94,6 +94,8 @@ select (select count(*) from json_array_elements_text(cast(:serials as json)) j 
     on b.serial = j.value::bigint) as task_keys,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join missing_inputs b
     on b.serial = j.value::bigint) as missing_inputs,
+  (select count(*) from json_array_elements_text(cast(:serials as json)) j (value)
+    join lateral (select 1 from transcripts b where b.serial = j.value::bigint limit 1) x on true) as transcripts,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
     on b.dependency = j.value::bigint) as dependents,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
@@ -251,4 +253,23 @@ where a.queue = :queue and t.updated_at <= :until;
 select count(*) as number, min(r.submitted_at) as oldest_at
 from lanes a join unnest(array[3, 4, 5]) s (state) on true join tasks t on t.lane = a.lane and t.state = s.state
   join results r on r.serial = t.serial and r.output <> ''
+where a.queue = :queue and t.updated_at <= :until;
+
+-- name: tasks_with_transcripts
+-- row: Scalar
+-- The given tasks (a JSON array of serials) that have a transcript, oldest first.
+select j.value::bigint as value from json_array_elements_text(cast(:serials as json)) j (value)
+  join lateral (select 1 from transcripts b where b.serial = j.value::bigint limit 1) x on true
+order by 1;
+
+-- name: remove_transcripts
+-- Delete the transcripts of the given tasks (a JSON array of serials).
+delete from transcripts where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
+-- name: count_old_transcripts
+-- row: ExpiredCount
+-- The number of a queue's tasks that have a transcript and finished up to :until, and the earliest finish time.
+select count(*) as number, min(t.updated_at) as oldest_at
+from lanes a join unnest(array[3, 4, 5]) s (state) on true join tasks t on t.lane = a.lane and t.state = s.state
+  join lateral (select 1 from transcripts b where b.serial = t.serial limit 1) x on true
 where a.queue = :queue and t.updated_at <= :until;

@@ -16,15 +16,23 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import PAGE_MAX, REMOVAL_CHECK_SECONDS, REMOVAL_RESTART_SECONDS, SECOND_US
+from tessera.core.limits import (
+    DAY_SECONDS,
+    PAGE_MAX,
+    REMOVAL_CHECK_SECONDS,
+    REMOVAL_RESTART_SECONDS,
+    SECOND_US,
+    TRANSCRIPT_RETENTION_DAYS_DEFAULT,
+)
 from tessera.core.names import ALL
 from tessera.files.rows import BucketRow
 from tessera.queue.rows import QueueRow
 from tessera.retention.rows import SweepRow, TermRow
 from tessera.storage.port import Transaction
 
-QUEUE_DATA_TYPES: Final = ("outputs", "tasks", "events")
+QUEUE_DATA_TYPES: Final = ("outputs", "tasks", "transcripts", "events")
 START: Final = ""  # the cursor before the oldest item
+_TRANSCRIPTS_DEFAULT: Final = TermRow("transcripts", ALL, TRANSCRIPT_RETENTION_DAYS_DEFAULT * DAY_SECONDS, 0)
 
 
 class Sweep(Struct, frozen=True):
@@ -65,8 +73,9 @@ class RetentionPeriods:
 
 
 def periods(tx: Transaction) -> RetentionPeriods:
-    """Load all retention periods."""
-    return RetentionPeriods(tx.all("retention_terms"))
+    """Load all retention periods, including the default for transcripts if the store has any."""
+    defaults = [_TRANSCRIPTS_DEFAULT] if tx.one("last_task_with_transcript").value else []
+    return RetentionPeriods([*defaults, *tx.all("retention_terms")])
 
 
 def all_sweeps(tx: Transaction, configured: RetentionPeriods) -> Iterator[Sweep]:

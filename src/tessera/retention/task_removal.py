@@ -27,7 +27,7 @@ _TASK_TABLES: Final = {
     "jobs": "remove_jobs", "notes": "remove_notes", "questions": "remove_questions",
     "progress": "remove_progress", "alert_tasks": "remove_alert_tasks", "unique_keys": "remove_unique_keys",
     "task_edits": "remove_task_edits", "task_keys": "remove_task_keys",
-    "missing_inputs": "remove_missing_inputs",
+    "missing_inputs": "remove_missing_inputs", "transcripts": "remove_transcripts",
     "results": "remove_results", "dependents": "remove_dependents", "dependencies": "remove_dependencies",
 }  # fmt: skip
 
@@ -37,7 +37,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
     A task is only removed if all of its descendants can be removed too.
     """
-    page, place, is_finished = _page(tx, sweep)
+    page, place, is_finished = expired_page(tx, sweep)
     roots = [task for task in page if task.parent is None]
     needs = NeededTasks(tx, sweep)
     needed = needs.tasks(roots)
@@ -94,7 +94,7 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
     An output is kept if another task may still need it. The tasks and their receipts are always kept.
     """
-    page, place, is_finished = _page(tx, sweep)
+    page, place, is_finished = expired_page(tx, sweep)
     needed = NeededTasks(tx, sweep).outputs(page)
     removable = {task.serial: task for task in page if task.serial not in needed}
     found: list[KeptResult] = (
@@ -115,7 +115,7 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     return len(results)
 
 
-def _page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
+def expired_page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
     """Read the next page of tasks.
 
     Return its expired tasks, the next cursor, and whether the scan is finished.

@@ -45,6 +45,7 @@ FEATURES = (
     "lineage",
     "schedules",
     "handover",
+    "transcripts",
     "records",
     "files",
     "recall",

@@ -33,8 +33,10 @@ from tessera.core.models import (
 from tessera.core.names import SHA256_PATTERN
 from tessera.files.models import MediaType
 from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
+from tessera.transcripts.models import EntryKind, EntryText, ExitCode, Label
 
-FORMAT: Final = 2
+FORMAT: Final = 3
+FORMAT_WITHOUT_TRANSCRIPTS: Final = 2  # written whenever it suffices, so that earlier releases can read it
 # Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
     "nouns": "What there is: facts, documents, summaries",
@@ -177,6 +179,22 @@ class JobEntry(Model, frozen=True, tag="job"):
     created_at: str
     updated_at: str
     worker: str | UnsetType = UNSET
+
+
+class TranscriptLine(Model, frozen=True, tag="transcript"):
+    """An entry of a task's transcript. Its `size` bytes end at `cursor`."""
+
+    task_id: KnownId
+    cursor: Version
+    size: Version
+    attempt: Count
+    number: Version
+    used: Count
+    at: str
+    exit_code: ExitCode | None
+    kind: EntryKind
+    label: Label
+    text: EntryText
 
 
 class RecordEntry(Model, frozen=True, tag="record"):
@@ -334,7 +352,7 @@ class ObjectEntry(Model, frozen=True, tag="object"):
     oldest: bool | UnsetType = UNSET  # retention removed the versions before this one
 
 
-TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry
+TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry | TranscriptLine
 Setting = CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
 Sequenced = ItemEntry | FeedHeadEntry | ObjectEntry
 Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | Setting | BucketEntry | Sequenced

@@ -25,7 +25,14 @@ from tessera.queue.rows import QueueRow
 from tessera.schedules.models import Missed, Overlap
 from tessera.storage.port import Transaction
 from tessera.upkeep import export_files, export_tasks
-from tessera.upkeep.entries import CostEntry, NoteEntry, PauseEntry, RecordEntry, ScheduleEntry
+from tessera.upkeep.entries import (
+    CostEntry,
+    NoteEntry,
+    PauseEntry,
+    RecordEntry,
+    ScheduleEntry,
+    TranscriptLine,
+)
 from tessera.upkeep.export_files import Pages, cursor_number
 from tessera.upkeep.export_tasks import TaskPage
 from tessera.upkeep.import_plan import HELD
@@ -34,6 +41,7 @@ from tessera.upkeep.models import Exported, ExportEntries
 _encode = msgspec.json.Encoder().encode
 _ANY_STATE: Final = json_text(list(range(len(STATES))))
 _CURSORS_MAX: Final = 10_000  # rows scanned per page, in case most of them belong to other queues
+_TRANSCRIPT_ENTRIES_PER_READ: Final = 50
 _NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
     "feeds": export_files.feeds,
     "buckets": export_files.buckets,
@@ -46,10 +54,12 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     """Return one page of an export.
 
     Tasks come oldest first, each followed by its results, inputs, questions, notes and model jobs. A page
-    ends after about 4 MiB. Tasks in workspaces are omitted. Set `format` to 2 for a complete export. Format 1
-    omits the data that older versions of Tessera cannot import.
+    ends after about 4 MiB. Tasks in workspaces are omitted. Set `format` to 3 for a complete export. Earlier
+    formats omit the data that older versions of Tessera cannot import.
     """
     grants.require_admin(caller)
+    if request.format < 3 and request.what == "transcripts":
+        raise InvalidRequest("format: set it to 3, because earlier formats cannot export transcripts")
     if request.format == 1 and request.what not in ("tasks", "notes", "records"):
         raise InvalidRequest(f"format: set it to 2, because format 1 cannot export {request.what}")
     reader = _Reader(tx, caller, request)
@@ -213,6 +223,17 @@ class _Reader:
                 )
                 yield str(row.note), [note]
             after = rows[-1].note
+
+    def transcripts(self) -> Pages:
+        """Yield the entries of all transcripts, task by task."""
+        serial, _, position = (self._request.after or "").partition("/")
+        after = dict(serial=cursor_number(serial), position=cursor_number(position))
+        limit = min(self._request.limit, _TRANSCRIPT_ENTRIES_PER_READ)
+        while rows := self._tx.all("exported_transcripts", queues=self._numbers, limit=limit, **after):
+            for row in rows:
+                fields = asdict(row) | {"at": rfc3339(row.at)}
+                after = dict(serial=fields.pop("serial"), position=fields.pop("position"))
+                yield f"{row.serial}/{row.position}", [TranscriptLine(cursor=row.position, **fields)]
 
     def records(self) -> Pages:
         """Yield every version of every record.

@@ -16,7 +16,7 @@ from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.names import VERSION
 from tessera.core.progress import ProgressCallback
-from tessera.upkeep.entries import FORMAT
+from tessera.upkeep.entries import FORMAT, FORMAT_WITHOUT_TRANSCRIPTS
 from tessera.upkeep.models import Exported
 
 HEADER: Final = "tessera"
@@ -25,7 +25,8 @@ HEADER: Final = "tessera"
 # Schedules come last, so the importing store has their earlier tasks before it creates new ones.
 _WHOLE_STORE: Final = ("feeds", "buckets", "blobs", "objects")
 _PARTS: Final = (
-    "queues", "pauses", "tasks", "removed", "costs", "notes", "records", *_WHOLE_STORE, "schedules",
+    "queues", "pauses", "tasks", "transcripts", "removed", "costs", "notes", "records", *_WHOLE_STORE,
+    "schedules",
 )  # fmt: skip
 _HASH: Final = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _SEEN_HASHES_MAX: Final = 100_000  # the set is then cleared, because exporting a blob twice is harmless
@@ -36,7 +37,7 @@ def exported(
 ) -> Iterator[dict[str, Any]]:
     """Yield the lines of an export."""
     names = None if queues is None else list(queues)
-    check_version(store)
+    check_version(store, FORMAT_WITHOUT_TRANSCRIPTS)
     counts = store.counts()
     if names is not None and (unknown := sorted({*names} - {queue.name for queue in store.queues()})):
         raise NotFound(f"queue {unknown[0]} does not exist")
@@ -48,9 +49,10 @@ def exported(
                 "exporting records needs a key with the store scope: use one, or export the queues by name, "
                 "without records"
             ) from error
+    format = FORMAT if _has_transcripts(store, names) else FORMAT_WITHOUT_TRANSCRIPTS
     yield {
         "type": HEADER,
-        "format": FORMAT,
+        "format": format,
         "version": VERSION,
         "exported_at": counts.as_of,
         "queues": names,
@@ -62,7 +64,10 @@ def exported(
         for name, queue_counts in counts.queues.items()
         if not names or name in names
     )
-    wanted = dict.fromkeys(_WHOLE_STORE, names is None) | {"records": records}
+    wanted = dict.fromkeys(_WHOLE_STORE, names is None) | {
+        "records": records,
+        "transcripts": format == FORMAT,
+    }
     if not blobs:
         wanted |= {"blobs": False, "objects": False}
     left_out: dict[str, str] = {}
@@ -71,10 +76,10 @@ def exported(
     lines = 1
     for what in (part for part in _PARTS if wanted.get(part, True)):
         done, total = 0, tasks if what == "tasks" else not_exported.pop(what, 0)
-        for page in _pages(store, what, names):
+        for page in _pages(store, what, names, format):
             left_out |= page.left_out
             not_exported |= page.not_exported
-            if blobs and names is not None and what != "removed":
+            if blobs and names is not None and what not in ("removed", "transcripts"):
                 for blob in reader.referred_to(page.entries):
                     yield blob
                     lines += 1
@@ -86,25 +91,33 @@ def exported(
                     done += 1
                     on_progress(what, done, max(total, done))
             on_progress(what, done, max(total, done))
+    not_exported.pop("transcripts", None)  # they are exported with their queues
     not_exported = {name: number for name, number in not_exported.items() if number > 0}
     yield {"type": "end", "lines": lines + 1, "left_out": left_out, "not_exported": not_exported}
 
 
-def check_version(store: Any) -> None:
-    """Raise `InvalidRequest` if the store's service is too old to support the current export format."""
+def check_version(store: Any, format: int) -> None:
+    """Raise `InvalidRequest` if the store's service is too old to support an export format."""
     try:
-        store.export_entries("pauses", limit=1, format=FORMAT)
+        store.export_entries("pauses", limit=1, format=format)
     except InvalidRequest as error:
         raise InvalidRequest(
-            f"the service does not support export format {FORMAT}: upgrade the service, or use a client "
+            f"the service does not support export format {format}: upgrade the service, or use a client "
             "with the same version as the service"
         ) from error
 
 
-def _pages(store: Any, what: str, queues: list[str] | None) -> Iterator[Exported]:
+def _has_transcripts(store: Any, queues: list[str] | None) -> bool:
+    try:
+        return bool(store.export_entries("transcripts", queues, limit=1, format=FORMAT).entries)
+    except InvalidRequest:  # the service is older than transcripts
+        return False
+
+
+def _pages(store: Any, what: str, queues: list[str] | None, format: int) -> Iterator[Exported]:
     after = None
     while True:
-        page: Exported = store.export_entries(what, queues, after=after, format=FORMAT)
+        page: Exported = store.export_entries(what, queues, after=after, format=format)
         yield page
         if (after := page.next) is None:
             return
@@ -118,6 +131,8 @@ def _is_progress(what: str, line: dict[str, Any]) -> bool:
     """
     if what == "feeds":
         return bool(line.get("follows", line["cursor"] - 1) == 0)
+    if what == "transcripts":
+        return bool(line["number"] == 1)
     if what == "objects":
         return line.get("version") == 1 or "oldest" in line
     return line["type"] in ("task", "bucket") or what == "blobs"

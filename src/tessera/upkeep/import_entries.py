@@ -40,6 +40,7 @@ from tessera.upkeep.entries import (
     ScheduleEntry,
     Setting,
     TaskEntry,
+    TranscriptLine,
     conflict_name,
     read_entry,
     references,
@@ -169,6 +170,8 @@ def _name(entry: Entry) -> str:
             return f"{entry.task_id} input {entry.park}"
         case EditEntry():
             return f"{entry.task_id} edit {entry.number}"
+        case TranscriptLine():
+            return f"{entry.task_id} transcript"
         case ScheduleEntry():
             return f"schedule {entry.name}"
         case CostEntry() | InstructionsEntry() | PauseEntry():

@@ -18,7 +18,7 @@ from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.limits import BATCH_BYTES_MAX, IMPORTED_TOGETHER_MAX, INTEGER_MAX
 from tessera.core.models import decode
 from tessera.queue.models import DefineLimit, DefineQueue, QueueConfig
-from tessera.upkeep.entries import FORMAT, read_entry, references
+from tessera.upkeep.entries import FORMAT, FORMAT_WITHOUT_TRANSCRIPTS, read_entry, references
 from tessera.upkeep.export_lines import HEADER, check_version
 from tessera.upkeep.models import Imported
 
@@ -34,7 +34,7 @@ def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], Non
     number, header = next(numbered, (1, {}))
     with _at_line(number):
         _check_header(header)
-    check_version(store)
+    check_version(store, max(int(header["format"]), FORMAT_WITHOUT_TRANSCRIPTS))
     importer = _Import(store)
     count, ended = 1, False
     for count, (number, line) in enumerate(numbered, 2):

@@ -1,4 +1,4 @@
-"""Import the data that belongs to tasks: results, inputs, questions, notes, model jobs and edits.
+"""Import the data that belongs to tasks: results, inputs, questions, notes, model jobs, edits, transcripts.
 
 Also import the ids and receipts of tasks that retention removed.
 """
@@ -17,11 +17,13 @@ from tessera.core.limits import (
     INPUT_SCHEMA_BYTES_MAX,
     OUTPUT_BYTES_MAX,
     RECORD_BYTES_MAX,
+    TRANSCRIPT_ENTRY_BYTES_MAX,
     USAGE_BYTES_MAX,
 )
 from tessera.core.models import optional_document
 from tessera.core.names import EFFECT_RANK
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
+from tessera.core.text_sizes import check_text_size
 from tessera.queue import briefs, removed_tasks, stored_results
 from tessera.queue.rows import TaskRow
 from tessera.retention.receipt_log import ReceiptWriter
@@ -35,6 +37,7 @@ from tessera.upkeep.entries import (
     RemovedEntry,
     ResultEntry,
     TaskPart,
+    TranscriptLine,
 )
 from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, day, instant, instant_or_none
 from tessera.upkeep.import_records import add_tombstone
@@ -70,6 +73,9 @@ class TaskParts:
         }
         self._edits = Counter(item.task_id for item in stored if item.type == "edit")
         self._changes = {(item.task_id, item.name) for item in stored if item.type == "edit"}
+        recorded = sorted({item.task_id for item in entries if isinstance(item, TranscriptLine)})
+        ends = tx.all("stored_transcript_ends", task_ids=json_text(recorded)) if recorded else []
+        self._transcript_ends = {end.task_id: (end.position, end.attempt) for end in ends}
         self._removed_keys = set(removed_tasks.under_keys(tx, keys))
         self._removed_now: set[str] = set()
         removed = [item for item in entries if isinstance(item, RemovedEntry)]
@@ -108,6 +114,8 @@ class TaskParts:
                 return self._job(entry)
             case EditEntry():
                 return self._edit(entry)
+            case TranscriptLine():
+                return self._transcript(entry, task)
 
     def take_removed(self, entry: RemovedEntry) -> bool:
         """Plan the import of a removed task's id and receipts. Return False if the store has them already."""
@@ -251,6 +259,19 @@ class TaskParts:
             created_at=instant(entry.created_at, "created_at"),
             updated_at=instant(entry.updated_at, "updated_at"),
         )
+
+    def _transcript(self, entry: TranscriptLine, task: TaskRow | ImportedTask) -> bool:
+        position, attempt = self._transcript_ends.get(entry.task_id, (0, 0))
+        if entry.attempt > task.attempts:
+            raise LeftOut(OUTDATED)
+        if entry.cursor <= position:
+            return False
+        if entry.attempt < attempt or entry.cursor - entry.size < position:
+            raise LeftOut(_DIVERGED)
+        check_text_size(entry.text, "text", TRANSCRIPT_ENTRY_BYTES_MAX)
+        self._plan.add("import_transcript_entry", entry, at=instant(entry.at, "at"))
+        self._transcript_ends[entry.task_id] = entry.cursor, entry.attempt
+        return True
 
     def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
         """Plan the import of a question, note or model job, whose id is `name`.

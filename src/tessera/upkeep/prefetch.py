@@ -6,7 +6,8 @@ from tessera.storage.hints import Calls, Hints, Planner, Read
 
 
 def _reap_reads(planner: Planner, operation: str, calls: Calls) -> list[Read]:
-    return [Read("catch_up_from", ()), Read("retention_terms", ())] if operation == "reap" else []
+    names = ("catch_up_from", "retention_terms", "last_task_with_transcript") if operation == "reap" else ()
+    return [Read(name, ()) for name in names]
 
 
 D1 = Hints(prefetch=(_reap_reads,), followed_by={"overdue_queues": ("upload_left_behind",)})

@@ -294,6 +294,7 @@ class NotExported(Row, frozen=True):
     buckets: int
     objects: int
     blobs: int
+    transcripts: int
 
 
 class StoredPart(Row, frozen=True):
@@ -364,3 +365,28 @@ class StoredItem(Row, frozen=True):
     cursor: int
     published_at: int
     size: int
+
+
+class ExportedTranscriptEntry(Row, frozen=True):
+    """An entry of a transcript, with its task's id."""
+
+    serial: int
+    task_id: str
+    position: int
+    size: int
+    attempt: int
+    number: int
+    used: int
+    at: int
+    exit_code: int | None
+    kind: str
+    label: str
+    text: str
+
+
+class StoredTranscriptEnd(Row, frozen=True):
+    """The last transcript entry that the store has for a task."""
+
+    task_id: str
+    position: int
+    attempt: int

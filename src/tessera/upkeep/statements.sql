@@ -596,7 +596,8 @@ select (select count(*) from events) as events,
   (select count(*) from alerts where closed_at is null) as open_alerts,
   (select count(*) from workspaces) as workspaces, (select count(*) from feeds) as feeds,
   (select count(*) from buckets where created_at is not null) as buckets,
-  (select count(*) from object_heads) as objects, (select count(*) from blobs where stands_alone = 1) as blobs;
+  (select count(*) from object_heads) as objects, (select count(*) from blobs where stands_alone = 1) as blobs,
+  (select count(*) from transcripts where number = 1) as transcripts;
 
 -- name: stored_parts_named
 -- row: StoredPart
@@ -745,3 +746,24 @@ on conflict (bucket, key) do update set version = excluded.version where object_
 -- name: import_bucket_totals
 -- Add to the totals of a bucket that is given by name.
 update buckets set objects = objects + :objects, bytes = bytes + :bytes where name = :bucket;
+
+-- name: exported_transcripts
+-- row: ExportedTranscriptEntry
+-- A page of the transcript entries of the given queues (a JSON array of numbers).
+select x.serial, t.task_id, x.position, x.size, x.attempt, x.number, x.used, x.at, x.exit_code, x.kind, x.label, x.text
+from transcripts x cross join tasks t on t.serial = x.serial
+where (x.serial, x.position) > (:serial, :position) and t.queue in (select value from json_each(:queues))
+order by x.serial, x.position limit :limit;
+
+-- name: stored_transcript_ends
+-- row: StoredTranscriptEnd
+-- The last transcript entry of each of the given tasks (a JSON array of ids).
+select t.task_id, x.position, x.attempt
+from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join transcripts x on x.serial = t.serial
+  and x.position = (select max(position) from transcripts where serial = t.serial);
+
+-- name: import_transcript_entry
+-- Insert an entry of a transcript.
+insert into transcripts (serial, position, size, attempt, number, used, at, exit_code, kind, label, text)
+values ((select serial from tasks where task_id = :task_id), :cursor, :size, :attempt, :number, :used, :at, :exit_code,
+        :kind, :label, :text);

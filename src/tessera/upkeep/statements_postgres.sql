@@ -107,6 +107,9 @@ from (
   select 'park_schemas row ' || s.serial || ' ' || s.park, 'tasks' from park_schemas s
   where not exists (select 1 from tasks t where t.serial = s.serial)
   union all
+  select 'transcripts row ' || x.serial || ' ' || x.position, 'tasks' from transcripts x
+  where not exists (select 1 from tasks t where t.serial = x.serial)
+  union all
   select 'notes row ' || n.note, 'tasks' from notes n
   where n.serial is not null and not exists (select 1 from tasks t where t.serial = n.serial)
   union all
@@ -439,3 +442,19 @@ where i.feed = :feed and i.cursor = any (array(
   select j.value::bigint from json_array_elements_text(cast(:cursors as json)) j (value)
   union all select max(n.cursor) from feed_items n where n.feed = :feed))
 order by i.cursor;
+
+-- name: exported_transcripts
+-- row: ExportedTranscriptEntry
+-- A page of the transcript entries of the given queues (a JSON array of numbers).
+select x.serial, t.task_id, x.position, x.size, x.attempt, x.number, x.used, x.at, x.exit_code, x.kind, x.label, x.text
+from transcripts x join tasks t on t.serial = x.serial
+where (x.serial, x.position) > (:serial, :position)
+  and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+order by x.serial, x.position limit :limit;
+
+-- name: stored_transcript_ends
+-- row: StoredTranscriptEnd
+-- The last transcript entry of each of the given tasks (a JSON array of ids).
+select t.task_id, x.position, x.attempt
+from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value
+  join lateral (select position, attempt from transcripts where serial = t.serial order by position desc limit 1) x on true;

@@ -289,6 +289,9 @@ class Scenario(DataSteps):
         token = self.claim("p")
         self.step("note", lambda: store.note("It is b.py.", "p"))
         self.step("save", lambda: store.heartbeat("p", token, progress="half", checkpoint={"page": 3}))
+        self.step(
+            "record", lambda: store.append_transcript("p", token, 1, [{"kind": "message", "text": "Done."}])
+        )
         question = self.step("ask", lambda: store.ask("p", token, "why?"))
         self.step("answer", lambda: store.answer(question["question_id"], "because"))
         self.finish_held("p", token)

@@ -66,6 +66,8 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "handover": {"task_id": "t"},
     "note": {"task_id": "t", "text": "x"},
     "notes": {"task_id": "t"},
+    "append_transcript": {**LEASE, "first_number": 1, "entries": [{"kind": "message", "text": "Done."}]},
+    "transcript": {"task_id": "t"},
     "ask": {**LEASE, "question": "?"},
     "answer": {"question_id": "q_1", "answer": 1},
     "question": {"question_id": "q_1"},

@@ -36,6 +36,31 @@ def write_and_replace_records(fixture: QueueFixture, size: int) -> None:
     assert [record.key for record in fixture.store.list_records(fixture.queue).records] == keys
 
 
+@case(
+    "append_transcript",
+    "transcript",
+    maximum=limits.TRANSCRIPT_ENTRIES_PER_APPEND_MAX,
+    error="entries",
+)
+def append_to_a_transcript(fixture: QueueFixture, size: int) -> None:
+    """Every entry is stored once, also if the request is repeated. Retention removes them all."""
+    (lease,), texts = fixture.leased(1), fixture.names(size)
+    entries = [{"kind": "output", "text": text} for text in texts]
+    for _ in range(2):
+        fixture.store.append_transcript(lease.task_id, lease.fencing_token, 1, entries)
+    assert [entry.text for entry in fixture.store.transcript(lease.task_id).entries] == texts
+    if size == limits.TRANSCRIPT_ENTRIES_PER_APPEND_MAX:
+        large = [{"kind": "output", "text": "x" * limits.TRANSCRIPT_ENTRY_BYTES_MAX}] * 33
+        fixture.store.append_transcript(lease.task_id, lease.fencing_token, size + 1, large)
+    numbers = [line["number"] for line in _lines_in(fixture.store, fixture.queue, "transcript")]
+    assert numbers == ([*range(1, size + 1)] if size < 100 else [*range(1, 116), *range(118, 134)])
+    fixture.submit([lease])
+    fixture.store.set_retention("transcripts", fixture.queue, 0)
+    assert fixture.store.expired("transcripts", fixture.queue, 0).number == min(size, 1)
+    fixture.store.remove_expired()
+    assert fixture.store.transcript(lease.task_id).entries == []
+
+
 @case("remove_expired", "expired")
 def retention_of_records(fixture: QueueFixture, size: int) -> None:
     """Replaced versions are removed and the latest stay."""
@@ -81,13 +106,16 @@ def import_and_export(fixture: QueueFixture, size: int) -> None:
             store.register_job(lease.task_id, lease.fencing_token, f"{lease.task_id}-job", "model")
             store.update_job(f"{lease.task_id}-job", status="completed")
             store.note("a note", lease.task_id)
+        for lease in leases[:9]:
+            store.append_transcript(lease.task_id, lease.fencing_token, 1, [{"kind": "exit", "text": "0"}])
         ids = source.submit(leases)
         source.enqueue(
             source.spec(f"{task_id}-next", depends_on=[task_id], uses=[task_id]) for task_id in ids
         )
         _put_records(store, name, ids)
         fixture.store.import_lines(store.export())
-        expected = _tasks_in(store, name)
+        expected, transcripts = _tasks_in(store, name), _lines_in(store, name, "transcript")
+    assert _lines_in(fixture.store, name, "transcript") == transcripts
     assert len(expected) == 2 * size
     assert _tasks_in(fixture.store, name) == expected
     if size:
@@ -97,7 +125,11 @@ def import_and_export(fixture: QueueFixture, size: int) -> None:
 
 
 def _tasks_in(store: Tessera, queue: str) -> list[dict[str, Any]]:
-    return [line for line in store.export([queue], records=False) if line["type"] == "task"]
+    return _lines_in(store, queue, "task")
+
+
+def _lines_in(store: Tessera, queue: str, type: str) -> list[dict[str, Any]]:
+    return [line for line in store.export([queue], records=False) if line["type"] == type]
 
 
 @case("import_entries", maximum=limits.PAGE_MAX, error="entries")

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 FOREVER: Final = "forever"
-DATA_TYPES: Final = ("tasks", "outputs", "events", "items", "records", "objects")
+DATA_TYPES: Final = ("tasks", "outputs", "transcripts", "events", "items", "records", "objects")
 BACKUP_HINT: Final = "This cannot be undone. To keep a copy, run `tessera backup FILE` first."
 
 
@@ -37,9 +37,9 @@ class Days(click.ParamType[float | None]):
 def retention() -> None:
     """Manage how long data is kept.
 
-    Nothing is removed until you set a retention period. When a task is removed, its id, idempotency keys and
-    receipts (hashes of its submitted results) are kept. A signed Merkle tree lets you prove that a receipt
-    has not changed. See docs/guides/retention.md.
+    Transcripts are kept for 30 days by default. Nothing else is removed until you set a retention period.
+    When a task is removed, its id, idempotency keys and receipts (hashes of its submitted results) are kept.
+    A signed Merkle tree lets you prove that a receipt has not changed. See docs/guides/retention.md.
 
     \b
     Example:
@@ -83,6 +83,7 @@ def set_(
     \b
     Type of data            NAME
     tasks, outputs, events  a queue
+    transcripts             a queue (default: 30 days after a task ends)
     items                   a feed
     records                 a record store (the latest version is always kept)
     objects                 a bucket (the latest version is always kept)

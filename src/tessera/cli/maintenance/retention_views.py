@@ -15,7 +15,7 @@ def retention(response: models.Retention) -> Renderable:
     table = text_layout.table(
         "what, name, kept for, removed",
         rows,
-        none="No retention periods are set. Everything is kept forever.",
+        none="No retention periods are set. Transcripts are kept for 30 days, everything else forever.",
     )
     if not response.receipts:
         return table

@@ -257,6 +257,9 @@ FIELDS: Final[dict[str, FieldDoc]] = {
         "The sort order: newest, oldest, most recently changed or highest priority first.",
     ),
     "unresolved": FieldDoc(False, "Exclude dead tasks that were requeued or dismissed."),
+    "exit_code": FieldDoc(None, "A command's exit code, or the negated number of the signal that ended it."),
+    "first_number": FieldDoc(1, "The number of the first of these entries within the attempt."),
+    "omitted_bytes": FieldDoc(0, "The size of the text that is missing before this entry."),
     "failed_prerequisites": FieldDoc(
         {}, "In a preview: the tasks to requeue, each with its failed children and dependencies."
     ),
@@ -287,6 +290,17 @@ FIELDS: Final[dict[str, FieldDoc]] = {
 # Descriptions for models in which a field name has a different meaning.
 _MODEL_OVERRIDES: Final[dict[str, str]] = {
     "AddNote.text": "The text of the note, up to 8 KiB.",
+    "AppendTranscript.entries": "Up to 100 entries.",
+    "NewTranscriptEntry.kind": "What the text is.",
+    "NewTranscriptEntry.label": "The command or step that the entry belongs to.",
+    "NewTranscriptEntry.text": "The text, up to 64 KiB.",
+    "Transcript.cursor": "The value of `after` for the next read.",
+    "Transcript.entries": "The entries, oldest first.",
+    "TranscriptEntry.at": "When the entry was stored.",
+    "TranscriptEntry.cursor": "The entry's position in the task's transcript.",
+    "TranscriptEntry.kind": "What the text is, such as `prompt`, `message`, `command` or `output`.",
+    "TranscriptEntry.label": "The command or step that the entry belongs to.",
+    "TranscriptEntry.text": "The text. A long or streamed text takes several entries.",
     "AskTask.follow": "If the task was requeued, return the task that continues its work.",
     "Requeued.warnings": "Warnings about tasks that still lack a result they need, by task id.",
     "Successor.warnings": "Warnings about tasks that still lack a result they need, by task id.",
@@ -319,7 +333,7 @@ _MODEL_OVERRIDES: Final[dict[str, str]] = {
     "DeadEnd.score": "The similarity, from 0 to 1.",
     "Details.brief": "The task's instructions, as text.",
     "Details.input": "Data that accompanies the brief, as any JSON.",
-    "ExportEntries.format": "2 for a complete export. 1 omits what readers of format 1 would reject.",
+    "ExportEntries.format": "3 for a complete export. Earlier formats omit what their readers would reject.",
     "ExportEntries.queues": "Comma-separated queue names. Default: all queues.",
     "Event.data": "Additional data, which depends on the event type.",
     "Dismissed.dismissed": "The tasks that were dismissed.",

@@ -8,6 +8,7 @@ from typing import Final
 OPERATION_ERRORS: Final[dict[str, str]] = {
     "alerts": "ScopeDenied",
     "answer": "Forbidden InvalidState NotFound ScopeDenied",
+    "append_transcript": "Forbidden NotFound ScopeDenied StaleLease",
     "ask": "Forbidden NotFound ScopeDenied StaleLease",
     "assign_queue": "Forbidden InvalidState NotFound ScopeDenied",
     "backlog": "Forbidden NotFound",
@@ -101,6 +102,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "task": "Forbidden NotFound",
     "tasks": "Forbidden NotFound",
     "topic_messages": "NotFound Unavailable",
+    "transcript": "Forbidden NotFound",
     "update_job": "Forbidden InvalidState NotFound ScopeDenied",
     "workspace": "NotFound",
     "workspace_secret": "NotFound ScopeDenied",

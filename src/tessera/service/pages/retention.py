@@ -9,7 +9,7 @@ from tessera.service.pages.page_request import PageRequest, check_query, redirec
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
 
-SORTS = ("tasks", "outputs", "events", "items", "records", "objects")
+SORTS = ("tasks", "outputs", "transcripts", "events", "items", "records", "objects")
 
 
 class RetentionPage(Handlers):

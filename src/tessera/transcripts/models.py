@@ -1,0 +1,72 @@
+"""Request and response models for transcripts."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from tessera.core import limits
+from tessera.core.models import After, Answer, KnownId, Limit, Model, Token, Version
+
+EntryKind = Literal[
+    "prompt", "message", "thought", "tool", "command", "output", "exit", "permission", "notice"
+]
+EntryText = Annotated[str, Meta(max_length=limits.TRANSCRIPT_ENTRY_BYTES_MAX)]
+Label = Annotated[str, Meta(max_length=limits.TRANSCRIPT_LABEL_CHARS_MAX)]
+ExitCode = Annotated[int, Meta(ge=-(2**32), le=2**32)]
+
+
+class NewTranscriptEntry(Model, frozen=True):
+    """An entry to append. `omitted_bytes` is how much text the writer has left out before it."""
+
+    kind: EntryKind
+    text: EntryText
+    label: Label = ""
+    exit_code: ExitCode | None = None
+    omitted_bytes: Annotated[int, Meta(ge=0, le=limits.TRANSCRIPT_OMITTED_BYTES_MAX)] = 0
+
+
+class AppendTranscript(Model, frozen=True):
+    """Entries for the current attempt's transcript. An attempt numbers its entries from 1."""
+
+    task_id: KnownId
+    fencing_token: Token
+    first_number: Version
+    entries: Annotated[list[NewTranscriptEntry], Meta(max_length=limits.TRANSCRIPT_ENTRIES_PER_APPEND_MAX)]
+
+
+class TranscriptAppended(Answer, frozen=True):
+    """The result of an append. `number` is the number of the attempt's last entry."""
+
+    attempt: int
+    number: int
+
+
+class ReadTranscript(Model, frozen=True):
+    """A request for the entries of a task's transcript that follow the cursor `after`."""
+
+    task_id: KnownId
+    after: After = 0
+    limit: Limit = limits.PAGE_DEFAULT
+
+
+class TranscriptEntry(Answer, frozen=True):
+    """An entry of a transcript. `omitted_bytes` is how much text is missing before it."""
+
+    cursor: int
+    attempt: int
+    at: str
+    kind: str
+    label: str
+    text: str
+    exit_code: int | None
+    omitted_bytes: int
+
+
+class Transcript(Answer, frozen=True):
+    """A page of a transcript. Pass `cursor` as `after` to continue. `more` is true if entries remain."""
+
+    entries: list[TranscriptEntry]
+    cursor: int
+    more: bool

@@ -1,0 +1,89 @@
+"""The operations that append to a task's transcript and read it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Final
+
+from tessera.access.grants import Caller
+from tessera.core import limits, text_sizes
+from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import rfc3339
+from tessera.queue import leases, tasks
+from tessera.storage.port import Transaction
+from tessera.transcripts.models import (
+    AppendTranscript,
+    ReadTranscript,
+    Transcript,
+    TranscriptAppended,
+    TranscriptEntry,
+)
+from tessera.transcripts.rows import TranscriptEnd, TranscriptRow
+
+_EMPTY: Final = TranscriptEnd(position=0, attempt=0, number=0, used=0)
+
+
+def append_transcript(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: AppendTranscript
+) -> TranscriptAppended:
+    """Append entries to the transcript of the attempt that holds the lease.
+
+    Entries whose numbers the attempt already has are ignored, so a repeated request adds nothing. An attempt
+    keeps its first and its last MiB: the entries in between are deleted as new ones arrive.
+    """
+    for index, entry in enumerate(request.entries):
+        text_sizes.check_text_size(entry.text, f"entries[{index}].text", limits.TRANSCRIPT_ENTRY_BYTES_MAX)
+    task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    end: TranscriptEnd = tx.one("transcript_end", serial=task.serial) or _EMPTY
+    position = end.position
+    number, used = (end.number, end.used) if end.attempt == task.attempts else (0, 0)
+    if request.first_number > number + 1:
+        raise InvalidRequest(f"first_number: the attempt's next entry has the number {number + 1}")
+    rows = []
+    for entry in request.entries[number + 1 - request.first_number :]:
+        size = size_of(entry.text)
+        position += entry.omitted_bytes + size
+        number += 1
+        used += size + limits.TRANSCRIPT_ENTRY_OVERHEAD_BYTES
+        counters = (task.serial, position, size, task.attempts, number, used, tx.now)
+        rows.append(TranscriptRow(*counters, entry.exit_code, entry.kind, entry.label, entry.text))
+    if position > limits.INTEGER_MAX:
+        raise InvalidRequest("omitted_bytes: the transcript's total is too large")
+    runtime.reach("append_transcript.read")
+
+    if rows:
+        tx.save_all("insert_transcript_entry", rows)
+        head, tail = limits.TRANSCRIPT_HEAD_BYTES, used - limits.TRANSCRIPT_TAIL_BYTES
+        if tail > head:
+            middle = SimpleNamespace(serial=task.serial, attempt=task.attempts, head=head, tail=tail)
+            tx.save_any("trim_transcript", [middle])
+    runtime.reach("append_transcript.written")
+    return TranscriptAppended(task.attempts, number)
+
+
+def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadTranscript) -> Transcript:
+    """Return a page of a task's transcript, which covers all of its attempts, oldest first.
+
+    A page ends after about 512 KiB of text.
+    """
+    task = tasks.readable_task(tx, caller, request.task_id)
+    sizes = tx.all("transcript_sizes", serial=task.serial, after=request.after, limit=request.limit + 1)
+    count = text_sizes.fitting((row.size for row in sizes[: request.limit]), limits.TRANSCRIPT_PAGE_BYTES_MAX)
+    entries, cursor = [], request.after
+    if count:
+        last = sizes[count - 1].position
+        for row in tx.all("transcript_between", serial=task.serial, after=cursor, last=last):
+            omitted = max(0, row.position - row.size - cursor)
+            cursor, at = row.position, rfc3339(row.at)
+            entries.append(
+                TranscriptEntry(
+                    cursor, row.attempt, at, row.kind, row.label, row.text, row.exit_code, omitted
+                )
+            )
+    return Transcript(entries, cursor, more=count < len(sizes))
+
+
+def size_of(text: str) -> int:
+    """Return how far an entry advances the cursor. An empty entry also needs a position of its own."""
+    return max(1, len(text.encode()))
