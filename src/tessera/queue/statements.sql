@@ -254,11 +254,14 @@ from counts c where c.queue = :queue;
 
 -- name: recount
 -- row: CountsRow
--- Count every queue's tasks by state from the `tasks` table.
-select q.name, count(*) filter (where t.state = 0) as ready, count(*) filter (where t.state = 1) as leased,
-  count(*) filter (where t.state = 2) as waiting, count(*) filter (where t.state = 3) as done,
-  count(*) filter (where t.state = 4) as dead, count(*) filter (where t.state = 5) as cancelled
-from queues q left join tasks t on t.queue = q.queue group by q.name order by q.name;
+-- Count every queue's tasks by state from the `tasks` table. No index covers all tasks of a queue, so a join
+-- would read the whole table once per queue. Each queue adds a row without a state, so empty queues are listed.
+select (select q.name from queues q where q.queue = s.queue) as name,
+  count(*) filter (where s.state = 0) as ready, count(*) filter (where s.state = 1) as leased,
+  count(*) filter (where s.state = 2) as waiting, count(*) filter (where s.state = 3) as done,
+  count(*) filter (where s.state = 4) as dead, count(*) filter (where s.state = 5) as cancelled
+from (select t.queue, t.state from tasks t union all select queue, null from queues) s
+group by s.queue having count(*) > count(s.state) order by name;
 
 -- name: health
 -- row: HealthRow
