@@ -1,4 +1,4 @@
--- Version 11 of the SQLite and D1 schema. A new store gets this file plus the later migrations in
+-- Version 24 of the SQLite and D1 schema. A new store gets this file plus the later migrations in
 -- `storage/migrations/`. An older store gets the migrations it lacks. Times are integer microseconds since the Unix
 -- epoch. States, effects, wait reasons and event types are indexes into the tuples in states.py and names.py. A
 -- task's integer `serial` is internal; `task_id` is its public id.
@@ -35,7 +35,8 @@ create table queues (
   backoff_cap_seconds integer not null,
   weight integer not null,
   paused integer not null,
-  workspace_id text references workspaces
+  workspace_id text references workspaces,
+  limited integer not null default 0 -- 1: its tasks use resources; 2: queue or kind limits; 3: exclusive locks
 ) strict;
 
 -- Task counts per queue, updated in the same transaction as each state change.
@@ -88,14 +89,11 @@ create table tasks (
   last_error text,
   cancel_reason text,
   requeued_from integer references tasks,
-  requirement integer references requirements
+  requirement integer references requirements,
+  cancel_at integer,
+  uses text -- a JSON array of resources, each prefixed with a mode mark (see queue/resources.py), or null
 ) strict;
 
--- The two ready indexes contain only claimable tasks, so a claim costs the same at any queue depth.
-create index tasks_ready_in_lane on tasks (lane, priority desc, created_at, task_id)
-  where state = 0 and due is null;
-create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, task_id)
-  where state = 0 and due is null;
 create index tasks_due on tasks (queue, due) where due is not null;
 create index tasks_of_parent on tasks (parent, state) where parent is not null;
 create index tasks_requeued_from on tasks (requeued_from) where requeued_from is not null;
@@ -114,7 +112,8 @@ create table leases (
   claim_key text,
   claimed_at integer not null,
   expires_at integer not null,
-  hard_expires_at integer not null
+  hard_expires_at integer not null,
+  renewed_from integer -- the fencing token that this lease replaced, which identifies a retry after a lost response
 ) strict;
 create index leases_expiring on leases (queue, expires_at);
 create index leases_claimed_under on leases (claim_key) where claim_key is not null;
@@ -218,6 +217,7 @@ create table briefs (
 create table task_deps (
   dependency integer not null references tasks,
   dependent integer not null references tasks,
+  is_child integer not null default 0, -- 1: the dependency is a child that a requeued parent inherited
   primary key (dependency, dependent)
 ) strict, without rowid;
 create index task_deps_of on task_deps (dependent);
@@ -287,7 +287,8 @@ create table jobs (
   usage text not null,
   cost_usd real,
   created_at integer not null,
-  updated_at integer not null
+  updated_at integer not null,
+  worker text -- the worker that registered the job
 ) strict;
 create index jobs_of_task on jobs (serial);
 
@@ -392,7 +393,8 @@ create table blobs (
   sha256 text primary key,
   size integer not null,
   created_at integer not null,
-  upload text
+  upload text,
+  stands_alone integer not null default 1 -- 1: stored directly, so it outlives the object versions that use it
 ) strict;
 
 -- Uploads in progress: the data staged so far, and when cleanup may remove it.
@@ -558,6 +560,239 @@ create table node_roles (
   holder text not null,
   expires_at integer not null
 ) strict;
+
+-- The task that holds each unique key. `after_end` is how many microseconds it keeps the key after it ends, or null
+-- if it holds the key only until it is claimed.
+create table unique_keys (
+  queue integer not null references queues,
+  unique_key text not null,
+  serial integer not null,
+  after_end integer,
+  primary key (queue, unique_key)
+) strict, without rowid;
+create index unique_keys_of_task on unique_keys (serial);
+
+-- Lets a queue's notes and questions be paged without scanning those of other queues.
+create index notes_in_queue on notes (queue, note);
+create index questions_in_queue on questions (queue, question);
+
+-- Recurring schedules. `task` holds the fields of the task to create. `settled_at` and `next_at` are wall-clock
+-- times, which can go backwards, unlike the store's own timestamps.
+create table schedules (
+  name text primary key,
+  revision integer not null,
+  queue integer not null references queues,
+  task text not null,
+  cron text,
+  timezone text not null,
+  every_seconds integer,
+  missed text not null,
+  overlap text not null,
+  paused integer not null,
+  settled_at integer not null,
+  next_at integer,
+  last_task_id text
+) strict, without rowid;
+create index schedules_of_queue on schedules (queue, next_at);
+
+-- Queued tasks that are cancelled automatically at `cancel_at`.
+create index tasks_expiring on tasks (queue, cancel_at) where cancel_at is not null and state in (0, 2);
+
+-- The values before each edit of a queued task, for undo. The brief and title are stored only if they changed.
+create table task_edits (
+  edit integer primary key,
+  change_id text not null,
+  serial integer not null references tasks,
+  key_id text,
+  edited_at integer not null,
+  queue integer not null,
+  priority integer not null,
+  not_before integer,
+  cancel_at integer,
+  sha256 text not null,
+  brief text,
+  title text,
+  attempts integer -- the task's attempts at the time of the edit, if known
+) strict;
+create index task_edits_of_task on task_edits (serial, edit);
+
+-- The ready indexes contain only claimable tasks, so a claim costs the same at any queue depth. Ready tasks with the
+-- same lane, priority and resources form a group, and claims scan groups, not tasks.
+create index tasks_ready_in_lane on tasks (lane, priority desc, created_at, task_id)
+  where state = 0 and due is null and uses is null;
+create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, task_id)
+  where state = 0 and due is null and uses is null;
+create index tasks_ready_in_group on tasks (lane, uses, priority, created_at, task_id)
+  where state = 0 and due is null and uses is not null;
+
+-- Claims consider a group only while `held` is null. It is '' if the group has no ready task, or the name of the
+-- resource that blocks its next task. An operation that may unblock the group resets it to null, which is always
+-- safe.
+create table task_groups (
+  task_group integer primary key,
+  queue integer not null references queues,
+  lane integer not null references lanes,
+  priority integer not null,
+  uses text not null,
+  turn integer not null, -- when the group was last served; the least recent goes first
+  held text,
+  rank text,
+  unique (lane, priority, uses)
+) strict;
+create index task_groups_open on task_groups (lane, priority desc, turn, task_group) where held is null;
+create index task_groups_held on task_groups (queue, held, priority desc, turn) where held > '';
+
+-- Configured limits for a queue (no kind or resource), a task kind or a resource. A name that ends in `*` applies to
+-- each resource with that prefix.
+create table limits (
+  queue integer not null references queues,
+  kind text not null,
+  resource text not null,
+  at_once integer,
+  per_minute integer,
+  primary key (queue, kind, resource)
+) strict, without rowid;
+
+-- The current usage of each resource: shared leases (`leased`), exclusive locks (`alone`), and leases on resources
+-- nested under it (`inside`). A queue or kind has a row only if it is limited or paused, and its leases are counted
+-- on demand.
+create table limit_states (
+  queue integer not null references queues,
+  resource text not null,
+  kind text not null,
+  leased integer not null default 0,
+  alone integer not null default 0,
+  inside integer not null default 0,
+  started text not null default '[]', -- starts in the last minute, if rate-limited: [[time, count], …]
+  paused_until integer,
+  reason text, -- why it is paused
+  due integer, -- when a rate limit or pause next allows a start
+  more integer not null default 0, -- 1: some groups that it blocked still need to be reopened
+  primary key (queue, resource, kind)
+) strict, without rowid;
+create index limit_states_due on limit_states (queue, due) where due is not null;
+create index limit_states_more on limit_states (queue, resource) where more = 1;
+
+-- Configured retention periods. `what` is tasks, outputs, events, items, records or objects. `name` is a queue, feed,
+-- store or bucket, or `*` for the default.
+create table retention_terms (
+  what text not null,
+  name text not null,
+  keep_seconds integer not null,
+  set_at integer not null,
+  primary key (what, name)
+) strict, without rowid;
+
+-- The progress of retention. It resumes after `place`, runs next at `look_at`, and last restarted from the oldest
+-- entry at `begun_at`. `removed` is the running total.
+create table retention_progress (
+  what text not null,
+  name text not null,
+  place text not null,
+  look_at integer not null,
+  begun_at integer not null,
+  removed integer not null,
+  primary key (what, name)
+) strict, without rowid;
+
+-- The remains of removed tasks: one row per result, or one for the task's end if it had none. `leaf` is the row's
+-- position in the signed tree. `task` is the id, as 16 bytes if the store generated it and otherwise as text.
+-- `removed_on` is in days since the Unix epoch. `has_own_key` is 0 if the idempotency key was TASK_ID:FENCING_TOKEN.
+create table removed_tasks (
+  leaf integer primary key,
+  fencing_token integer not null,
+  at integer not null,
+  lane integer not null references lanes,
+  removed_on integer not null,
+  state integer not null,
+  has_own_key integer not null,
+  task blob not null,
+  sha256 blob
+) strict;
+create index removed_tasks_by_id on removed_tasks (task);
+
+-- The custom idempotency keys of removed results, each as the first 16 bytes of its SHA-256.
+create table removed_keys (
+  key blob primary key,
+  leaf integer not null references removed_tasks
+) strict, without rowid;
+
+-- The model costs of removed tasks. `day` is in days since the Unix epoch. An empty worker means unknown.
+create table removed_costs (
+  day integer not null,
+  queue integer not null references queues,
+  worker text not null,
+  model text not null,
+  jobs integer not null,
+  unpriced integer not null,
+  cost_usd real not null,
+  primary key (day, queue, worker, model)
+) strict, without rowid;
+
+-- The signed tree of receipts, in one row: its leaf count, the roots of its full subtrees from largest to smallest,
+-- and its signing secret.
+create table receipt_log (
+  log integer primary key,
+  size integer not null,
+  peaks blob not null,
+  secret blob not null
+) strict;
+
+-- The roots of the tree's subtrees of 256 leaves (level 1), 65,536 leaves (level 2) and so on.
+create table receipt_nodes (
+  level integer not null,
+  place integer not null,
+  hash blob not null,
+  primary key (level, place)
+) strict, without rowid;
+
+create index objects_by_blob on objects (sha256);
+create index alert_tasks_of_task on alert_tasks (serial);
+
+-- The unique key that a task was enqueued with. `unique_keys` forgets it once another task takes the key, but a requeue
+-- still needs it.
+create table task_keys (
+  serial integer primary key references tasks,
+  unique_key text not null,
+  after_end integer
+) strict;
+
+-- Dead and cancelled tasks that lost a child or dependency to retention. They cannot be requeued.
+create table missing_inputs (
+  serial integer primary key references tasks
+) strict;
+
+-- Find a queue's due schedules without reading those that are paused or not due.
+create index schedules_by_slot on schedules (queue, next_at, name) where paused = 0;
+create index schedules_by_settling on schedules (queue, settled_at, name) where paused = 0;
+
+-- Links from an imported task to a dependency or inherited child that comes later in the export. The end of the import
+-- moves them to task_deps. `is_counted` is 1 if the task's pending_deps or pending_children already includes the link.
+create table import_links (
+  serial integer not null,
+  other_id text not null,
+  other_created_at integer not null,
+  is_child integer not null,
+  is_counted integer not null,
+  primary key (serial, other_id)
+) strict, without rowid;
+
+-- An export reads the idempotency keys of removed tasks by leaf.
+create index removed_keys_of_leaf on removed_keys (leaf);
+
+-- The exclusive locks that ready tasks need. A task does not start before an earlier one that needs a conflicting lock.
+create table lock_requests (
+  task_id text not null,
+  marked text not null, -- a resource with its mode mark, as in `tasks.uses`
+  lane integer not null,
+  rank text not null, -- sorts in claim order: priority, age, id
+  primary key (task_id, marked)
+) strict, without rowid;
+create index lock_requests_in_order on lock_requests (lane, marked, rank);
+
+-- A group that waits for a lock has `held` set to the resource's name, `*` and a mode mark, and is ordered by its
+-- first task's rank.
+create index task_groups_in_line on task_groups (queue, held, rank) where held > '' and rank is not null;
 
 -- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values
