@@ -16,6 +16,8 @@ from tests.service.browser.swarm import fill
 from tests.service.running import HOST, RunningService, serving
 
 AXE = Path(__file__).parents[3] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
+# The headless shell renders like Chromium, but does not build a browser window for each context.
+BROWSERS = ("chromium-headless-shell", "chromium", "google-chrome")
 WAIT_MS = 15_000
 expect.set_options(timeout=WAIT_MS)
 
@@ -33,7 +35,7 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """Launch the system's Chromium in headless mode. Its sandbox is unavailable to root."""
-    program = shutil.which("chromium") or shutil.which("google-chrome")
+    program = next(filter(None, map(shutil.which, BROWSERS)), None)
     assert program is not None, "run `make browser`"
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
