@@ -1,7 +1,7 @@
 # Development commands. Run `make` to list them.
 .DEFAULT_GOAL := help
-.PHONY: help demo quick test system-programs tmux git-filters cargo bubblewrap postgres chromium browser pictures typescript agent-programs cloudflare forges agents mcp-conformance check lint format docs \
-	test-conventions test-packages test-backends test-slow suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
+.PHONY: help demo quick test system-programs tmux postgres chromium browser pictures typescript agent-programs cloudflare forges agents mcp-conformance check lint format docs \
+	test-tools test-conventions test-packages test-sqlite test-backends test-slow suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 # Prefer the system's Python if it is new enough. It is an optimized build, unlike pyenv's default.
 PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, tomllib; print("/usr/bin/python3")' 2> /dev/null || echo python3)
@@ -45,10 +45,19 @@ SLOW := $(addprefix tests/,system/sizes/test_sizes.py system/chaos/test_storm.py
 # The tests that `make quick` runs.
 QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover transcripts records files recall triage \
 	retention mcp cli/test_front_page.py cli/test_help.py system/test_import_cycles.py)
+# The web UI tests use an installed browser. Otherwise they get the headless shell, which is smaller and faster.
+CHROMIUM = $(if $(shell command -v chromium || command -v google-chrome),,chromium-headless-shell)
+# The Debian packages for programs that need more than the package with their name.
+APT.bwrap := bubblewrap
+APT.chromium-headless-shell := chromium-headless-shell fonts-liberation
 # $(call needs,WHO,PROGRAMS): install missing programs as root; otherwise report them.
-needs = @for program in $(2); do command -v $$program > /dev/null \
-	|| { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y $$program > /dev/null; } \
-	|| { echo "$(1) need $$program: install it (apt-get install $$program, brew install $$program)"; exit 1; }; done
+needs = @missing=; $(foreach program,$(2),command -v $(program) > /dev/null || missing="$$missing $(or $(APT.$(program)),$(program))";) \
+	test -z "$$missing" \
+	|| { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y --no-install-recommends $$missing > /dev/null; } \
+	|| { echo "$(1) need these packages:$$missing. Install them with apt-get, or their equivalents with brew."; exit 1; }
+# $(call install,REQUIREMENT): uv takes a fifth of pip's time, but does not read pip.conf, so pip is the fallback.
+install = $(BIN)/uv pip install --quiet --python $(BIN)/python --compile-bytecode -c constraints.txt -e '$(1)' \
+	|| $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt -e '$(1)'
 
 help:  ## list the commands
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -60,40 +69,34 @@ quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or Postg
 	$(IN_MEMORY) $(BIN)/python -m pytest $(QUICK) -m 'not external' --numprocesses 2 --dist loadfile
 
 test:  ## run all checks, and all tests except the slowest
-	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare forges
-	$(MAKE) --no-print-directory --jobs 2 test-packages test-backends
+	$(MAKE) --no-print-directory --jobs 8 check test-packages test-backends
+
+test-tools: system-programs .venv/axe typescript agent-programs cloudflare forges
 
 # Keeping every temporary directory would take 4 GB, and pytest lists them all to name the next one.
-test-packages:
-	$(IN_MEMORY) $(BIN)/python -m pytest tests --numprocesses $(TEST_PROCESSES) --dist loadfile --no-loadscope-reorder \
+test-packages: test-tools
+	$(IN_MEMORY) $(BIN)/python -m pytest tests -p no:schemathesis --numprocesses $(TEST_PROCESSES) --dist loadfile --no-loadscope-reorder \
 		-o tmp_path_retention_policy=failed $(addprefix --ignore ,$(CHECKED) $(SLOW))
 
 test-slow: .venv/dev system-programs agent-programs cloudflare  ## the slow tests that `make test` leaves out
 	$(IN_MEMORY) $(BIN)/python -m pytest $(SLOW) --numprocesses $(TEST_PROCESSES) --dist loadfile
 
-test-backends:
+# These need only Python, so they run while the other tools download.
+test-sqlite: .venv/dev
 	$(MAKE) --no-print-directory suite
 	$(MAKE) --no-print-directory suite BACKEND=http
+
+test-backends: test-sqlite test-tools
 	$(MAKE) --no-print-directory suite BACKEND=postgres
 	$(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
 	$(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
-# Run serially, because apt-get takes a lock.
-system-programs:
-	$(MAKE) --no-print-directory --jobs 1 tmux git-filters cargo bubblewrap postgres chromium
+# One after the other, because apt-get takes a lock.
+system-programs: postgres
+	$(call needs,the tests,tmux vim nano less git-crypt git-lfs cargo bwrap $(CHROMIUM))
 
 tmux:
 	$(call needs,the wake tests,tmux vim nano less)
-
-git-filters:
-	$(call needs,the swarm tests,git-crypt git-lfs)
-
-cargo:
-	$(call needs,the swarm tests,cargo)
-
-bubblewrap:
-	@command -v bwrap > /dev/null || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y bubblewrap > /dev/null; } \
-		|| { echo "the sandbox tests need bubblewrap: install it (apt-get install bubblewrap)"; exit 1; }
 
 postgres:
 	@command -v initdb > /dev/null || ls /usr/lib/postgresql/*/bin/initdb > /dev/null 2>&1 || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y postgresql > /dev/null; } \
@@ -102,7 +105,7 @@ postgres:
 browser: .venv/dev .venv/axe chromium
 
 chromium:
-	$(call needs,the web UI tests,chromium)
+	$(call needs,the web UI tests,$(CHROMIUM))
 
 pictures: browser  ## retake the web UI screenshots for the guide
 	$(BIN)/python -m tests.service.browser.pictures
@@ -195,9 +198,12 @@ chaos: .venv/dev  ## kill and freeze nodes, workers and the database under load,
 clean:  ## remove installed and generated files
 	rm -rf .venv demo build .pytest_cache .mypy_cache .ruff_cache .hypothesis
 
-.venv/base: pyproject.toml constraints.txt
+$(BIN)/uv:
 	test -x $(BIN)/python || $(PYTHON) -m venv .venv
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt -e .
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt uv
+
+.venv/base: pyproject.toml constraints.txt | $(BIN)/uv
+	$(call install,.)
 	touch $@
 
 .venv/axe: Makefile
@@ -218,7 +224,7 @@ clean:  ## remove installed and generated files
 	touch $@
 
 # The adapters of Claude Code and Codex are installed as users get them, while npm installs the programs.
-.venv/agents/installed: tests/system/agents/package.json $(wildcard src/tessera/agent_programs/*.py) src/tessera/swarm/runners/npm_packages.py | .venv/base
+.venv/agents/installed: tests/system/agents/package.json $(wildcard src/tessera/agent_programs/*.py) src/tessera/swarm/runners/npm_packages.py | .venv/dev
 	@command -v npm > /dev/null || { echo "the tests with agent programs need npm: install node 20 or newer"; exit 1; }
 	mkdir -p $(@D) && cp $< $(@D)
 	XDG_DATA_HOME=$(CURDIR)/$(@D)/data $(BIN)/python -m tests.system.agents.adapters & adapters=$$!; \
@@ -233,14 +239,14 @@ clean:  ## remove installed and generated files
 	npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D)
 	touch $@
 
-.venv/gitea/$(GITEA_VERSION): | .venv/base
+.venv/gitea/$(GITEA_VERSION): | $(BIN)/uv
 	@command -v micromamba > /dev/null || { echo "the forge tests need micromamba, for Gitea: install it (brew install micromamba, or see https://mamba.readthedocs.io)"; exit 1; }
 	rm -rf $(@D)
 	micromamba create --quiet --yes --no-deps --prefix $(CURDIR)/$(@D) --override-channels --channel conda-forge gitea=$(GITEA_VERSION)
 	touch $@
 
 # The whole package unpacks to 400 MB.
-.venv/github/$(GITHUB_API_VERSION): | .venv/base
+.venv/github/$(GITHUB_API_VERSION): | $(BIN)/uv
 	@command -v npm > /dev/null || { echo "the forge tests need npm, for GitHub's OpenAPI description: install node"; exit 1; }
 	rm -rf $(@D) && mkdir -p $(@D)
 	cd $(@D) && npm pack --silent @octokit/openapi@$(GITHUB_API_VERSION) > /dev/null \
@@ -254,9 +260,9 @@ clean:  ## remove installed and generated files
 	touch $@
 
 .venv/bench: .venv/dev
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt -e '.[bench]'
+	$(call install,.[bench])
 	touch $@
 
-.venv/dev: .venv/base
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt -e '.[dev]'
-	touch $@
+.venv/dev: pyproject.toml constraints.txt | $(BIN)/uv
+	$(call install,.[dev])
+	touch .venv/base $@
