@@ -9,6 +9,7 @@ import apsw
 import apsw.ext
 import pytest
 
+import tessera
 from tessera.storage import catalogue
 from tessera.storage.catalogue import Dialect
 from tessera.storage.sqlite.writer import Writer
@@ -61,6 +62,27 @@ def test_only_the_recount_scans_a_growing_table(writer: Writer) -> None:
     }
 
     assert walkers - upkeep == {"recount", "last_instant"}  # last_instant stops at the last event
+    writer.close()
+
+
+def test_the_recount_reads_the_tasks_once(tmp_path: Path, writer: Writer) -> None:
+    """A recount does not read the tasks again for each queue."""
+
+    def steps() -> int:
+        counted: list[None] = []
+        writer.connection.set_progress_handler(lambda: bool(counted.append(None)), 1)
+        writer.prepared["recount"].all({})
+        writer.connection.set_progress_handler(None)
+        return len(counted)
+
+    with tessera.open(str(tmp_path / "s.db")) as store:
+        store.define_queue("full")
+        store.enqueue_batch([{"queue": "full", "kind": "k", "brief": {}}] * 200)
+        with_one_queue = steps()
+        for number in range(20):
+            store.define_queue(f"empty-{number}")
+
+        assert steps() < 1.5 * with_one_queue
     writer.close()
 
 
