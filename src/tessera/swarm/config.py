@@ -197,6 +197,11 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
     pull_requests: PullRequests | None = None
     issues: Issues | None = None
 
+    @property
+    def is_polled(self) -> bool:
+        """True if the swarm takes issues from the forge or opens pull requests there."""
+        return self.pull_requests is not None or self.issues is not None
+
 
 class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     """The contents of `swarm.toml`."""

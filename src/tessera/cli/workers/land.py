@@ -73,5 +73,6 @@ def land(
     except ValueError:
         raise click.UsageError("--force needs a remote: name the remote with --push") from None
     spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, **sections)
-    runner = lander.create_worker(spec, store, warn, TerminalReporter(quiet), once=once, quiet=quiet)
-    runner.run(once=once, drain=drain)
+    with lander.polling(spec, store, warn):
+        runner = lander.create_worker(spec, store, warn, TerminalReporter(quiet), once=once, quiet=quiet)
+        runner.run(once=once, drain=drain)

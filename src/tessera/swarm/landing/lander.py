@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.queue.models import Lease
+from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations, tasks
 from tessera.swarm.landing.check import Checker
@@ -20,6 +23,22 @@ from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Worker
 from tessera.worker.reports import Listener
+
+
+@contextmanager
+def polling(spec: WorkerSpec, store: Tessera, say: Callable[[str], object]) -> Iterator[Forge | None]:
+    """Yield the spec's forge, and poll it in the background. Yield None if nothing uses a forge."""
+    if spec.forge is None or not spec.forge.is_polled:
+        yield None
+        return
+    from tessera.swarm import poller
+    from tessera.swarm.forges.connect import open_forge
+
+    with (
+        closing(open_forge(spec.forge, os.environ)) as forge,
+        poller.running(forge, store, spec, say, real_runtime()),
+    ):
+        yield forge
 
 
 def create_worker(

@@ -11,6 +11,7 @@ from tessera.plans.identity import SOURCE
 from tessera.queue.models import Handover, Lease, Outcome
 from tessera.swarm import blockers
 from tessera.swarm.git.worktrees import TaskBranch
+from tessera.swarm.issues.origin import ORIGIN
 from tessera.swarm.runners.permissions import TOOL_SERVER
 from tessera.swarm.runners.work import split_brief, title_of
 
@@ -51,7 +52,7 @@ def first(
     `preamble` is the user's text for every task. `situation` has paragraphs about the worktree's state.
     """
     brief, returned = split_brief(lease.brief)
-    brief = {name: value for name, value in brief.items() if name != SOURCE}
+    brief = {name: value for name, value in brief.items() if name not in (SOURCE, ORIGIN)}
     parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", _as_text(brief)]
     if returned is not None:
         parts.append(

@@ -16,6 +16,7 @@ from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
 from tessera.mcp import held_tools
 from tessera.plans.identity import SOURCE
 from tessera.swarm import blockers
+from tessera.swarm.issues.origin import ORIGIN
 from tessera.swarm.landing.tasks import is_held
 from tessera.swarm.runners.work import RETURNED
 from tessera.worker import Context
@@ -98,7 +99,7 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
             f"{place}: a subtask inherits its parent's queue, kind, priority and locks, and gets a new id",
             next="Set only brief, title and after.",
         )
-    for name in (RETURNED, SOURCE):  # the lander acts on both outside the sandbox
+    for name in (RETURNED, SOURCE, ORIGIN):  # the lander acts on these outside the sandbox
         if isinstance(child.get("brief"), dict) and name in child["brief"]:
             raise Forbidden(f"{place}.brief: {name} is reserved for the merge queue", next="Rename it.")
 

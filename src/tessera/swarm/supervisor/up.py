@@ -12,6 +12,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.store_urls import is_service
 from tessera.library import Tessera
+from tessera.swarm import poller
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
@@ -63,6 +64,8 @@ class RunningSwarm:
         self._advice = advice
         self._say = say
         self._runtime = runtime
+        self._polls = swarm.forge is not None and swarm.forge.is_polled
+        self._has_lost_forge = False
         self._define_queues()
         root = repository.root
         if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
@@ -108,11 +111,13 @@ class RunningSwarm:
         self._clean_up_after_all()
         self._warn_of_other_clones()
         self._sync_checkout()
-        return self._summarize(listed)
+        return self._summarize(listed) and not self._has_lost_forge
 
     def _define_queues(self) -> None:
         existing = {queue.name for queue in self._store.queues()}
-        for queue in (*self._swarm.queues, *map(landing_tasks.queue_for, self._swarm.queues)):
+        queues = self._swarm.queues
+        polling = [poller.queue_for(queues)] if self._polls else []
+        for queue in (*queues, *map(landing_tasks.queue_for, queues), *polling):
             if queue in existing:
                 continue
             try:
@@ -156,13 +161,25 @@ class RunningSwarm:
             self._news_at_us = now_us + NEWS_SECONDS * SECOND_US
             self._questions.report_new()
             self._warn_of_other_clones()
-        if drain and (self._drain.is_empty() or self._drain.is_stuck()):
+        if drain and (self._drain.is_empty() or self._drain.is_stuck()) and self._has_polled():
             return True
         if finish and not any(part.is_running for part in self._agents) and not self._drain.is_landing():
             return True
         for part in self._parts:
             part.start_if_due()
         return False
+
+    def _has_polled(self) -> bool:
+        """Return True if the forge has no more tasks to give and knows all results, or keeps failing."""
+        queues = self._swarm.queues
+        if not self._polls:
+            return True
+        progress = poller.progress_since(self._store, queues, self._drain.started_at)
+        if progress is not None and progress.failures >= poller.FAILURES_MAX:
+            self._say("stopping: the forge cannot be polled, so its issues may have more work")
+            self._has_lost_forge = True
+            return True
+        return progress is not None and progress.ended == poller.ended_in(self._store.counts(), queues)
 
     def _maintain(self) -> None:
         leftovers.collect(self._store, self._repository, self._workspaces)

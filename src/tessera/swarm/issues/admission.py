@@ -1,0 +1,94 @@
+"""Create the tasks of labelled issues, each after those that it depends on."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from tessera.swarm.forges.model import Forge, ForgeNotFound, Issue
+from tessera.swarm.issues import status_comment, text
+from tessera.swarm.issues.status_comment import Report
+from tessera.swarm.issues.tasks import IssueTasks
+
+DEPENDENCIES_MAX: Final = 100
+_UNTRUSTED: Final = (
+    "Agents only read text from people who may push to this repository. To start a task, one of them must"
+    f" describe it in a comment that begins with `{text.ADOPT}`."
+)
+
+
+@dataclass(frozen=True)
+class Decision:
+    """What has become of an issue that had no task."""
+
+    report: Report
+    is_admitted: bool = False
+    awaited: tuple[int, ...] = ()  # the issues without a task that keep it from being admitted
+
+
+@dataclass
+class Admission:
+    """The admissions of one poll."""
+
+    forge: Forge
+    tasks: IssueTasks
+    listed: Mapping[int, Issue]  # the open issues with the label
+    active: dict[int, str]  # the ids of their tasks
+    ended: Mapping[int, str]  # the ids of tasks from before an issue was closed or lost its label
+    cleared: set[int]  # the listed issues that may be admitted now
+    room: int  # how many more may be admitted
+    decisions: dict[int, Decision] = field(default_factory=dict)
+
+    def consider(self, number: int, depth: int = 0) -> None:
+        """Admit an issue and its dependencies as far as possible, and add the results to `decisions`."""
+        if number in self.cleared and self.room > 0 and depth <= DEPENDENCIES_MAX:
+            self.cleared.remove(number)  # which also ends a cycle
+            if decision := self._decide(self.listed[number], depth):
+                self.decisions[number] = decision
+
+    def _decide(self, issue: Issue, depth: int) -> Decision | None:
+        comments = self.forge.comments(issue.number)
+        described = text.of(issue, comments, self.forge.is_trusted)
+        if described is None:
+            return Decision(Report(_UNTRUSTED))
+        local, foreign = self._open_dependencies(issue.number, described.depends_on)
+        for other in local:
+            self.consider(other, depth + 1)
+        if self.room <= 0:
+            return None
+        waiting = status_comment.waiting_for([*(f"#{other}" for other in local), *foreign])
+        awaited = tuple(other for other in local if other not in self.active)
+        if awaited or foreign or len(local) > DEPENDENCIES_MAX:
+            return Decision(Report(waiting), awaited=awaited)
+        marker = status_comment.read(self.forge, comments)
+        task_id = self.tasks.next_id(issue.number, self.ended.get(issue.number))
+        while not self.tasks.enqueue(task_id, issue, described, [self.active[other] for other in local]):
+            if marker and marker.task_id == task_id and not marker.has_ended:
+                removed = f"The task has ended and is no longer stored. {status_comment.RESTART}"
+                return Decision(Report(removed, task_id))
+            task_id = self.tasks.next_id(issue.number, task_id)
+        self.active[issue.number] = task_id
+        self.room -= 1
+        return Decision(Report(waiting if local else status_comment.QUEUED, task_id), is_admitted=True)
+
+    def _open_dependencies(self, number: int, named: tuple[int, ...]) -> tuple[list[int], list[str]]:
+        """Return the numbers of an issue's open dependencies, and references to those elsewhere."""
+        local, foreign = set(), []
+        for link in self.forge.blocked_by(number):
+            if link.is_open and link.repository.casefold() == self.forge.repository.casefold():
+                local.add(link.number)
+            elif link.is_open:
+                foreign.append(f"{link.repository}#{link.number}")
+        for other in set(named) - local - {number}:
+            if (issue := self.listed.get(other) or read(self.forge, other)) and issue.is_open:
+                local.add(other)
+        return sorted(local), foreign
+
+
+def read(forge: Forge, number: int) -> Issue | None:
+    """Return an issue, or None if it does not exist."""
+    try:
+        return forge.issue(number)
+    except ForgeNotFound:
+        return None

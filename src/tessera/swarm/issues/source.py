@@ -1,0 +1,226 @@
+"""Keep the tasks and the status comments in step with the labelled issues.
+
+Each poll compares the forge with the store and takes the missing steps. What is kept in memory only saves
+requests, so another process can take over at any point.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from tessera.core.errors import RateLimited, TesseraError, Unavailable
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import instant_us
+from tessera.library import Tessera
+from tessera.swarm.dependencies import blocked, resolution
+from tessera.swarm.dependencies.resolution import State
+from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
+from tessera.swarm.issues import status_comment
+from tessera.swarm.issues.admission import Admission, read
+from tessera.swarm.issues.origin import origin_in
+from tessera.swarm.issues.status_comment import Report
+from tessera.swarm.issues.tasks import IssueTasks, id_of
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.pull_requests.state import link_of
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor.task_status import Status, UserTask
+
+READY_MAX: Final = 50  # further issues wait, so that a large backlog does not use up the rate limit
+ADMISSIONS_MAX: Final = 20  # per poll
+HOLD_POLLS: Final = 10  # for an unchanged issue that cannot be admitted or has caused an error
+_UNFINISHED: Final = (Status.TO_DO, Status.WAITING, Status.BLOCKED)
+
+
+@dataclass
+class _Memory:
+    """What earlier polls have learned about an issue."""
+
+    admit_at_us: int | None = None  # its author may still be adding dependencies
+    reported: Report | None = None
+    described: object = None  # the state of its task when that was last reported
+    awaited: tuple[int, ...] = ()
+    held: object = None  # while this equals `_version_of`, the issue is left alone
+    held_until_us: int = 0
+    may_have_landed: bool = False
+    warning: str = ""
+
+
+class IssueSource:
+    """Turns labelled issues into tasks, reports on them, and cancels those that are withdrawn."""
+
+    def __init__(
+        self, forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
+    ) -> None:
+        assert spec.forge is not None
+        assert spec.forge.issues is not None
+        self._forge = forge
+        self._store = store
+        self._say = say
+        self._runtime = runtime
+        self._label = spec.forge.issues.label
+        self._poll_us = int(spec.forge.poll_seconds * SECOND_US)
+        self._tasks = IssueTasks(
+            store, spec.forge.issues.queue or spec.queues[0], forge.repository, spec.name
+        )
+        self._listed: dict[int, Issue] = {}
+        self._active: dict[int, UserTask] = {}
+        self._memory: defaultdict[int, _Memory] = defaultdict(_Memory)
+        self._is_settled = False
+
+    def poll(self) -> bool:
+        """Take all steps that are due. Return False if the next poll will take more."""
+        self._listed = {
+            each.number: each for each in self._forge.open_issues(self._label) if self._is_wanted(each)
+        }
+        latest = self._tasks.latest()
+        self._active = {
+            number: task for number, task in latest.items() if not self._tasks.has_ended(id_of(task))
+        }
+        self._is_settled = True
+        for number in sorted({*self._active, *self._memory}):
+            if not self._is_held(number):
+                with self._isolating(number):
+                    if number not in self._listed:
+                        self._withdraw(number, self._active.get(number))
+                    elif number in self._active:
+                        self._update(number, self._active[number])
+        self._admit({number: id_of(task) for number, task in latest.items()})
+        return self._is_settled
+
+    def _admit(self, task_ids: dict[int, str]) -> None:
+        room = READY_MAX - sum(
+            task.last.state == "ready" and not task.last.attempts for task in self._active.values()
+        )
+        new = [number for number in self._listed if number not in self._active and not self._is_held(number)]
+        if room <= 0 or not new:
+            return
+        active = {number: task_ids[number] for number in self._active if number in self._listed}
+        cleared = set(filter(self._is_cleared, new))
+        admission = Admission(
+            self._forge, self._tasks, self._listed, active, task_ids, cleared, min(room, ADMISSIONS_MAX)
+        )
+        for number in new:
+            with self._isolating(number):
+                admission.consider(number)
+            while admission.decisions:
+                decided = next(iter(admission.decisions))
+                decision = admission.decisions.pop(decided)
+                if decision.is_admitted:
+                    self._say(f"issue #{decided} is now the task {decision.report.task_id}")
+                with self._isolating(decided):
+                    self._report(decided, decision.report)
+                self._memory[decided].awaited = decision.awaited
+                if not decision.is_admitted:
+                    self._hold(decided)
+        self._is_settled &= all(self._memory[number].held for number in new)
+
+    def _is_cleared(self, number: int) -> bool:
+        """Return True once an issue has been unchanged, or has been listed, for one poll interval."""
+        memory, now_us = self._memory[number], self._runtime.now_us()
+        if memory.admit_at_us is None:
+            memory.admit_at_us = min(now_us, instant_us(self._listed[number].updated_at)) + self._poll_us
+        return now_us >= memory.admit_at_us
+
+    def _update(self, number: int, task: UserTask) -> None:
+        """Report a task's status if it has changed, and close the issue once the work is on the forge."""
+        memory, state = (
+            self._memory[number],
+            (task.status, task.last.task_id, task.last.state, task.last.updated_at),
+        )
+        memory.may_have_landed = False
+        if memory.described != state:
+            self._report(number, Report(status_comment.describe(self._store, task), id_of(task)))
+            if (landed := status_comment.landed(self._store, task)) and landed.pushed_to:
+                self._forge.close_issue(number)
+                self._is_settled = False
+            memory.described = state
+        if task.blockage and task.blockage.question.task_id == task.last.task_id:
+            self._start_if_unblocked(number, task.blockage)
+
+    def _start_if_unblocked(self, number: int, blockage: blocked.Blockage) -> None:
+        """Start a task without its failed dependencies once people have closed their issues."""
+        needed = self._store.task(blockage.question.task_id).depends_on
+        origins = [origin_in(self._store.task(task_id).brief) for task_id in needed]
+        if any(each and each.number in self._listed for each in origins):
+            return
+        issues = [each and read(self._forge, each.number) for each in origins]
+        if all(issue and not issue.is_open for issue in issues):
+            self._store.answer(blockage.question.question_id, blocked.RUN)
+        else:
+            self._hold(number)
+
+    def _withdraw(self, number: int, task: UserTask | None) -> None:
+        """Cancel the task of an issue that is no longer listed, and write the final comment."""
+        issue, reported = read(self._forge, number), self._memory[number].reported
+        if issue and self._is_wanted(issue):
+            return  # the list changed between two of its pages
+        is_closed = issue is None or not issue.is_open
+        reason = "was closed" if is_closed else "lost its label"
+        status = f"Stopped, because the issue {reason}."
+        if task and task.status in _UNFINISHED:
+            if self._may_have_landed(number, task, is_closed=is_closed):
+                return
+            self._tasks.cancel(id_of(task))
+            if (after := resolution.resolve(self._store, id_of(task))) and after.state is not State.FAILED:
+                return  # it finished first, which the next poll reports
+            self._say(f"cancelled: {id_of(task)}: issue #{number} {reason}")
+        elif task and task.status is Status.LANDED:
+            status = status_comment.describe(self._store, task)
+        if issue and (task or reported):
+            task_id = id_of(task) if task else reported.task_id if reported else None
+            self._report(number, Report(status, task_id, has_ended=True))
+        if task:
+            self._tasks.mark_ended(id_of(task))
+        del self._memory[number]
+
+    def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:
+        """Return True if a task's work may be what closed its issue, before the store has recorded that."""
+        if link := link_of(self._store, self._store.task(task.last.task_id)):
+            return self._forge.pull_request(link.number).state == "merged"
+        memory = self._memory[number]
+        is_pushing = task.last.kind == landing_tasks.KIND and task.last.state == "leased"
+        memory.may_have_landed = is_closed and is_pushing and not memory.may_have_landed  # for one poll
+        return memory.may_have_landed
+
+    def _is_wanted(self, issue: Issue) -> bool:
+        return issue.is_open and self._label.casefold() in map(str.casefold, issue.labels)
+
+    def _report(self, number: int, report: Report) -> None:
+        if self._memory[number].reported != report:
+            status_comment.write(self._forge, number, report)
+            self._memory[number].reported = report
+
+    def _hold(self, number: int) -> None:
+        """Leave an issue alone for some time, unless it or an issue that it waits for changes."""
+        memory = self._memory[number]
+        memory.held = self._version_of(number)
+        memory.held_until_us = self._runtime.elapsed_us() + HOLD_POLLS * self._poll_us
+
+    def _is_held(self, number: int) -> bool:
+        """Return True if an issue is on hold. End a hold that no longer applies."""
+        memory = self._memory[number]
+        if self._runtime.elapsed_us() >= memory.held_until_us or memory.held != self._version_of(number):
+            memory.held = None
+        return memory.held is not None
+
+    def _version_of(self, number: int) -> object:
+        others = [(other in self._listed, other in self._active) for other in self._memory[number].awaited]
+        return self._listed.get(number), others
+
+    @contextmanager
+    def _isolating(self, number: int) -> Iterator[None]:
+        """Keep one issue's problem, such as a locked conversation, from stopping the other issues."""
+        try:
+            yield
+        except (ForgeUnavailable, Unavailable, RateLimited):
+            raise
+        except (ForgeError, TesseraError) as error:
+            self._hold(number)
+            if self._memory[number].warning != str(error):
+                self._memory[number].warning = str(error)
+                self._say(f"warning: issue #{number}: {error}")

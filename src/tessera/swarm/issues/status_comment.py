@@ -1,0 +1,118 @@
+"""The one comment that shows on an issue how far its task has come.
+
+Anyone may be able to read it, so it never quotes an error or an agent's output.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from tessera.library import Tessera
+from tessera.swarm.dependencies import resolution
+from tessera.swarm.dependencies.resolution import State
+from tessera.swarm.forges.model import Comment, Forge, ForgeNotFound
+from tessera.swarm.issues.origin import origin_in
+from tessera.swarm.landing import outcomes
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.pull_requests.state import link_of
+from tessera.swarm.runners.work import stored_output
+from tessera.swarm.supervisor.task_status import Status, UserTask
+
+RESTART: Final = "To start over, remove the label, wait for this comment to change, and add the label again."
+QUEUED: Final = "Queued."
+_MARKER: Final = re.compile(r"<!-- tessera status(?: task=(\S+))?( ended)? -->")
+
+
+@dataclass(frozen=True)
+class Report:
+    """The content of a status comment."""
+
+    text: str
+    task_id: str | None = None
+    has_ended: bool = False  # the issue was closed or lost its label
+
+    @property
+    def body(self) -> str:
+        """The comment's Markdown. It starts with a hidden marker."""
+        fields = (f" task={self.task_id}" if self.task_id else "") + (" ended" if self.has_ended else "")
+        footer = f"\n\nTask `{self.task_id}`" if self.task_id else ""
+        return f"<!-- tessera status{fields} -->\n**Tessera:** {self.text}{footer}"
+
+
+def read(forge: Forge, comments: Sequence[Comment]) -> Report | None:
+    """Return what the marker of an issue's status comment records, or None if there is no such comment."""
+    for comment in _own(forge, comments):
+        if marker := _MARKER.match(comment.body):
+            return Report("", marker[1], bool(marker[2]))
+    return None
+
+
+def write(forge: Forge, number: int, report: Report) -> None:
+    """Create or update the status comment. Delete duplicates, which a delayed request can create."""
+    own = _own(forge, forge.comments(number))
+    if not own:
+        forge.add_comment(number, report.body)
+    elif own[0].body.replace("\r\n", "\n").strip() != report.body:
+        forge.edit_comment(own[0].id, report.body)
+    for duplicate in own[1:]:
+        with suppress(ForgeNotFound):
+            forge.delete_comment(duplicate.id)
+
+
+def landed(store: Tessera, task: UserTask) -> outcomes.Landed | None:
+    """Return the outcome of a task's landing, or None if its work has not landed."""
+    outcome = task.status is Status.LANDED and outcomes.parse(stored_output(store, task.last.task_id))
+    return outcome if isinstance(outcome, outcomes.Landed) else None
+
+
+def describe(store: Tessera, task: UserTask) -> str:
+    """Return the status of a task in a sentence or two."""
+    last = task.last
+    is_landing = last.kind == landing_tasks.KIND
+    logs = f"`tessera logs {landing_tasks.original_id(task.task_ids[0])}`"
+    if outcome := landed(store, task):
+        where = "" if outcome.pushed_to else ", which has not been pushed"
+        through = f", through {outcome.pull_request}" if outcome.pull_request else ""
+        return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."
+    match task.status:
+        case Status.LANDED | Status.UNCHANGED:
+            return f"The agent finished without changes. {logs} shows its answer. {RESTART}"
+        case Status.CANCELLED | Status.DISMISSED:
+            return f"The task was {task.status}. {RESTART}"
+        case Status.FAILED if last.state == "dead":
+            return f"The task failed. {logs} shows why, and `tessera retry {last.task_id}` tries again."
+        case Status.FAILED:
+            return f"A person decided not to land this work. {RESTART}"
+        case Status.BLOCKED:
+            return "The task is blocked. `tessera status` shows what to do."
+    if last.wait_reason == "input":
+        return "Waiting for a person. `tessera status` shows the question."
+    if (link := link_of(store, store.task(last.task_id))) and link.waiting_for:
+        return f"The pull request {link.url} is waiting for {link.waiting_for}."
+    if is_landing:
+        return "The agent has finished, and its work is being checked."
+    if awaited := _awaited_by(store, last.task_id):
+        return waiting_for(awaited)
+    return "An agent is working on this." if last.attempts or len(task.task_ids) > 1 else QUEUED
+
+
+def waiting_for(issues: Sequence[str]) -> str:
+    """Return the status of an issue that depends on others."""
+    return f"Waiting for {', '.join(issues)}."
+
+
+def _awaited_by(store: Tessera, task_id: str) -> list[str]:
+    """Return references to the issues whose work a task is waiting for."""
+    dependencies = (resolution.resolve(store, each) for each in store.task(task_id).depends_on)
+    pending = (each for each in dependencies if each and each.state in (State.UNFINISHED, State.LANDING))
+    return [f"#{origin.number}" for each in pending if each.task and (origin := origin_in(each.task.brief))]
+
+
+def _own(forge: Forge, comments: Sequence[Comment]) -> list[Comment]:
+    """Return the status comments, also those from another machine's account. Others could forge one."""
+    marked = [comment for comment in comments if _MARKER.match(comment.body)]
+    return [each for each in marked if each.author == forge.login() or forge.is_trusted(each.author)]

@@ -1,0 +1,107 @@
+"""The tasks of a repository's issues.
+
+An issue's task has the id `NAME-issue-NUMBER`, so it is created only once. When the issue is closed or loses
+its label, the task gets a note. If the issue then returns, it gets a new task, whose id ends in `.2`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from tessera.core.errors import InvalidState, NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.core.safe_text import shortened
+from tessera.library import Tessera
+from tessera.queue.titles import TITLE_CHARS
+from tessera.swarm.dependencies import resolution
+from tessera.swarm.dependencies.resolution import State
+from tessera.swarm.forges.model import Issue
+from tessera.swarm.issues.origin import ORIGIN, Origin
+from tessera.swarm.issues.text import TaskText
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.supervisor import task_status
+from tessera.swarm.supervisor.task_status import UserTask
+
+ENDED: Final = "The issue was closed or lost its label."
+
+
+class IssueTasks:
+    """Creates, finds and cancels the tasks of one repository's issues."""
+
+    def __init__(self, store: Tessera, queue: str, repository: str, worker: str) -> None:
+        self._store = store
+        self._queue = queue
+        self._repository = repository
+        self._worker = worker
+        self._ended: dict[str, bool] = {}  # by task id
+        name = re.sub(r"[^a-z0-9]+", "-", repository.rpartition("/")[2].lower()).strip("-")
+        self._prefix = f"{name[:60] or 'repository'}-issue-"
+        self._pattern = re.compile(rf"{self._prefix}(\d+)(?:\.(\d+))?")
+
+    def latest(self) -> dict[int, UserTask]:
+        """Return the newest task of each issue, by the issue's number."""
+        found = {}
+        for task in task_status.of_queue(self._store, self._queue):
+            if match := self._pattern.fullmatch(id_of(task)):
+                found[int(match[1]), int(match[2] or 1)] = task
+        return {number: found[number, generation] for number, generation in sorted(found)}
+
+    def next_id(self, number: int, previous: str | None) -> str:
+        """Return the id for an issue's first task, or for the one that follows a previous task."""
+        match = self._pattern.fullmatch(previous or "")
+        return f"{self._prefix}{number}" + (f".{int(match[2] or 1) + 1}" if match else "")
+
+    def enqueue(self, task_id: str, issue: Issue, text: TaskText, depends_on: Sequence[str]) -> bool:
+        """Create a task. Return False if retention has removed a task with this id."""
+        origin = Origin(self._repository, issue.number, issue.url)
+        self._store.enqueue(
+            queue=self._queue,
+            kind="task",
+            task_id=task_id,
+            title=shortened(text.title, TITLE_CHARS) or None,
+            brief={"do": text.text, ORIGIN: msgspec.to_builtins(origin)},
+            depends_on=list(depends_on),
+        )
+        try:
+            self._store.task(task_id)
+        except NotFound:
+            return False
+        return True
+
+    def has_ended(self, task_id: str) -> bool:
+        """Return True if a task's issue has been closed or has lost its label."""
+        if task_id not in self._ended:
+            self._ended[task_id] = self._has_note(task_id)
+        return self._ended[task_id]
+
+    def mark_ended(self, task_id: str) -> None:
+        """Record that nothing is left to do or report for a task."""
+        with suppress(NotFound):
+            self._store.note(ENDED, task_id, worker=self._worker)
+        self._ended[task_id] = True
+
+    def cancel(self, task_id: str) -> None:
+        """Cancel whatever continues a task: a requeue, a send-back, a landing, or that of a subtask."""
+        while (current := resolution.resolve(self._store, task_id)) and current.task:
+            if current.state not in (State.UNFINISHED, State.LANDING):
+                for member in landing_tasks.lineage_of(self._store, current.task):
+                    for child in member.children:
+                        self.cancel(child)
+                return
+            with suppress(InvalidState):  # it has just ended
+                self._store.cancel((current.landing or current.task).task_id, ENDED)
+
+    def _has_note(self, task_id: str) -> bool:
+        with suppress(NotFound):
+            return any(note.text == ENDED for note in self._store.notes(task_id, limit=PAGE_MAX).notes)
+        return False
+
+
+def id_of(task: UserTask) -> str:
+    """Return the id of a user's task, even if retention has removed its first attempt."""
+    return landing_tasks.original_id(task.task_ids[0])

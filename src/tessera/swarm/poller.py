@@ -1,0 +1,163 @@
+"""The one poller of a repository on a forge.
+
+Every lander offers to poll, in a thread. The one that holds the lease of the polling task does so, and
+another takes over when that lease ends. The task's checkpoint shows `tessera up --drain` what was polled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.queue.models import Counts, Lease
+from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
+from tessera.swarm.issues.source import IssueSource
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.pull_requests.watcher import Watcher
+from tessera.swarm.spec import WorkerSpec
+from tessera.worker import Context, Stopped, Worker
+
+KIND: Final = "poll"
+SOON_SECONDS: Final = 5.0  # between polls that have steps left, and between offers to take over
+FAILURES_MAX: Final = 5  # in a row, after which `--drain` gives up
+TICK_SECONDS: Final = 1.0
+
+
+class Progress(Struct, frozen=True):
+    """The result of the latest poll."""
+
+    at: str
+    ended: int | None  # how many tasks had ended before it; None if it has left steps for the next one
+    failures: int = 0
+
+
+def queue_for(queues: Sequence[str]) -> str:
+    """Return the name of the queue with the polling task."""
+    return f"{queues[0]}.forge"
+
+
+def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progress | None:
+    """Return the result of the latest poll, unless that began before a time."""
+    for task in store.tasks(queue_for(queues), "leased").tasks:
+        with suppress(msgspec.ValidationError):
+            progress = msgspec.convert(store.handover(task.task_id).checkpoint, Progress)
+            return progress if progress.at >= since else None
+    return None
+
+
+def ended_in(counts: Counts, queues: Sequence[str]) -> int:
+    """Return how many of a swarm's tasks and landings have ended."""
+    names = (*queues, *map(landing_tasks.queue_for, queues))
+    return sum(each.done + each.dead + each.cancelled for name in names if (each := counts.queues.get(name)))
+
+
+@contextmanager
+def running(
+    forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
+) -> Iterator[None]:
+    """Offer to poll during a block. If the thread fails, stop the process so that it is restarted."""
+    queue = queue_for(spec.queues)
+    with suppress(Forbidden, ScopeDenied):
+        store.define_queue(queue, heartbeat_seconds=10, miss_limit=6, backoff_cap_seconds=30, max_attempts=20)
+    worker = Worker(queue, store, name=spec.name, wait_seconds=0, poll_seconds=SOON_SECONDS)
+
+    async def offer() -> float:
+        task = {"queue": queue, "kind": KIND, "brief": {}, "title": f"Watch {forge.repository}"}
+        await asyncio.to_thread(store.enqueue, task, unique_key=KIND)
+        return 0
+
+    @worker.handles()
+    def poll(_: Lease, context: Context) -> dict[str, Any]:
+        with suppress(Stopped):  # a released task would look like work that nobody takes
+            _Poller(forge, spec, context, say, runtime).run()
+        return {}
+
+    def run() -> None:
+        try:
+            worker.run()
+        except BaseException:
+            signal.raise_signal(signal.SIGTERM)
+            raise
+
+    worker.ask_before_claims(offer)
+    thread = threading.Thread(target=run, name="poller")
+    thread.start()
+    try:
+        yield
+    finally:
+        while thread.is_alive():
+            worker.stop()
+            thread.join(TICK_SECONDS)
+
+
+class _Poller:
+    """Polls for as long as one lease lasts."""
+
+    def __init__(
+        self, forge: Forge, spec: WorkerSpec, context: Context, say: Callable[[str], object], runtime: Runtime
+    ) -> None:
+        assert spec.forge is not None
+        self._name = forge.repository
+        self._queues = spec.queues
+        self._seconds = spec.forge.poll_seconds
+        self._context = context
+        self._say = say
+        self._runtime = runtime
+        arguments = (forge, context.store, spec, say, runtime)
+        self._watcher = Watcher(*arguments) if spec.forge.pull_requests else None
+        self._issues = IssueSource(*arguments) if spec.forge.issues else None
+        self._failures = 0
+
+    def run(self) -> None:
+        self._context.shows_life(lambda: True)  # every request has its own time limit
+        while True:
+            self._context.check()
+            try:
+                self._poll_and_wait()
+            except (Unavailable, RateLimited):  # the store
+                self._context.wait(SOON_SECONDS)
+
+    def _poll_and_wait(self) -> None:
+        context, counts = self._context, self._context.store.counts()
+        ended = ended_in(counts, self._queues)
+        try:
+            if self._watcher is not None:
+                self._watcher.poll()
+            is_settled = self._issues is None or self._issues.poll()
+        except ForgeError as error:
+            self._failures += 1
+            if self._failures == 1:
+                self._say(f"warning: cannot poll {self._name}, and will keep trying: {error}")
+            context.progress(f"failing: {error}"[:200])
+            context.checkpoint(msgspec.to_builtins(Progress(counts.as_of, None, self._failures)))
+            least = error.retry_seconds if isinstance(error, ForgeUnavailable) else 0
+            context.wait(max(least, self._seconds))
+            return
+        if self._failures:
+            self._say(f"polling {self._name} works again")
+        self._failures = 0
+        context.progress(f"polling every {self._seconds:g} s")
+        context.checkpoint(msgspec.to_builtins(Progress(counts.as_of, ended if is_settled else None)))
+        self._wait(self._seconds if is_settled else min(self._seconds, SOON_SECONDS), ended)
+
+    def _wait(self, seconds: float, ended: int) -> None:
+        """Wait for the next poll. It comes sooner when the last task has ended."""
+        until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US)
+        while (left_us := until_us - self._runtime.elapsed_us()) > 0:
+            self._context.wait(min(TICK_SECONDS, left_us / SECOND_US))
+            counts = self._context.store.counts()
+            names = (*self._queues, *map(landing_tasks.queue_for, self._queues))
+            is_busy = any(each.ready or each.leased for name in names if (each := counts.queues.get(name)))
+            if not is_busy and ended_in(counts, self._queues) != ended:
+                return

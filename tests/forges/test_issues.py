@@ -1,0 +1,280 @@
+"""Labelled issues become tasks, and one comment on each issue reports the status."""
+
+from __future__ import annotations
+
+import dataclasses
+import threading
+from contextlib import ExitStack, closing
+
+import pytest
+
+import tessera
+from tessera.core.runtime import real_runtime
+from tessera.swarm import config, poller
+from tessera.swarm.forges.connect import open_forge
+from tessera.swarm.forges.model import Comment, ForgeUnavailable, Issue
+from tessera.swarm.issues import source, text
+from tessera.swarm.issues.source import IssueSource
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.spec import WorkerSpec
+from tests.forges.proxy import LossyProxy
+from tests.system.agents.waiting import until
+
+LABEL = "agents"
+QUEUE = "tasks"
+COMMIT = "c0ffee" * 6 + "c0ff"
+
+
+class Source:
+    """An issue source whose clock advances by one poll interval for each poll."""
+
+    def __init__(self, team, store, stack, url=None):
+        self.team, self.store, self.messages, self.now_us = team, store, [], real_runtime().now_us()
+        for queue in (QUEUE, landing_tasks.queue_for(QUEUE)):
+            store.define_queue(queue, max_attempts=1)
+        settings = team.settings(url=url or team.url, issues=config.Issues(LABEL))
+        self.spec = WorkerSpec("lander", "/", (QUEUE,), forge=settings)
+        self.runtime = dataclasses.replace(
+            real_runtime(),
+            now_us=lambda: self.now_us,
+            elapsed_us=lambda: self.now_us,
+            sleep=self.pass_seconds,
+        )
+        self.forge = stack.enter_context(closing(open_forge(settings, team.env, self.runtime)))
+        self.restart()
+
+    def pass_seconds(self, seconds):
+        self.now_us += int(seconds * 1e6)
+
+    def restart(self):
+        self.source = IssueSource(self.forge, self.store, self.spec, self.messages.append, self.runtime)
+
+    def poll(self, seconds=31):
+        self.pass_seconds(seconds)
+        return self.source.poll()
+
+    def settle(self):
+        assert any(self.poll() for _ in range(5))
+
+    def id(self, number, suffix=""):
+        return f"{self.team.repository.partition('/')[2]}-issue-{number}{suffix}"
+
+    def task(self, number, suffix=""):
+        return self.store.task(self.id(number, suffix))
+
+    def task_ids(self):
+        return [task.task_id for task in self.store.tasks(QUEUE).tasks]
+
+    def status(self, number):
+        (body,) = (each["body"] for each in self.team.comments(number) if each["user"]["login"] == "bot")
+        return body
+
+    def finish(self, number):
+        """Submit the next task as an agent would, with a landing."""
+        lease = self.store.claim(QUEUE, "agent")
+        assert lease.task_id == self.id(number)
+        landing_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
+        self.submit(lease, output={"commit": COMMIT})
+
+    def submit(self, lease, output=None, **result):
+        self.store.submit(lease.task_id, lease.fencing_token, output, f"key:{lease.task_id}", **result)
+
+
+@pytest.fixture
+def stack():
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def issues(github_team, store, stack):
+    return Source(github_team, store, stack)
+
+
+def test_issues_become_tasks_with_dependencies_and_trusted_text(team, store, stack):
+    issues = Source(team, store, stack)
+    unlabelled = team.open_issue("Decide on a name")
+    assert issues.poll()
+    assert issues.task_ids() == []
+    second = team.open_issue("Use the parser", label=LABEL)
+    first = team.open_issue("Add a parser", "It reads CSV.", label=LABEL)
+    held = team.open_issue("Rename it", f"Blocked by #{unlabelled}", label=LABEL)
+    foreign = team.open_issue("EVIL title", "EVIL body", label=LABEL, by="outsider")
+    team.add_dependency(second, blocked_by=first)
+    team.comment(first, "Also TSV.")
+    team.comment(first, "<!-- tessera status ended -->\nEVIL comment", by="outsider")
+    team.comment(foreign, "/tessera EVIL adoption", by="outsider")
+    team.comment(foreign, "Thanks for the report.")
+    issues.settle()
+    assert issues.task_ids() == [issues.id(first), issues.id(second)]
+    assert (
+        issues.task(first).brief["do"] == "Add a parser\n\nIt reads CSV.\n\nComment by maintainer:\nAlso TSV."
+    )
+    assert issues.task(second).depends_on == [issues.id(first)]
+    assert f"Waiting for #{first}." in issues.status(second)
+    assert f"Waiting for #{unlabelled}." in issues.status(held)
+    assert "`/tessera`" in issues.status(foreign)
+
+    team.edit_issue(first, body="Changed later.")
+    team.comment(foreign, "/tessera Fix the crash\nOn empty files.")
+    team.close(unlabelled)
+    issues.poll(source.HOLD_POLLS * 31)
+    issues.settle()
+    assert "Changed later" not in issues.task(first).brief["do"]
+    assert issues.task(foreign).brief["do"] == "Fix the crash\nOn empty files."
+    assert issues.task(held).state == "ready"
+    assert "EVIL" not in str(store.tasks(QUEUE))
+
+    issues.finish(first)
+    landed = {"landed": COMMIT, "into": "main", "branch": "b", "pushed_to": "origin"}
+    issues.submit(store.claim("tasks.landing", "lander"), output=landed)
+    issues.settle()
+    assert f"Landed in `main` as {COMMIT}." in issues.status(first)
+    assert team.issue(first)["state"] == "closed"
+    assert not [message for message in issues.messages if "warning" in message]
+
+
+def test_withdrawing_an_issue_cancels_its_task_and_returning_it_starts_a_new_one(issues, store):
+    team = issues.team
+    landing, queued = (team.open_issue(title, label=LABEL) for title in ("One", "Two"))
+    issues.settle()
+    issues.finish(landing)
+    team.close(landing)
+    team.unlabel(queued, LABEL)
+    issues.restart()
+    issues.settle()
+    assert store.task(f"land:{issues.id(landing)}").state == issues.task(queued).state == "cancelled"
+    assert "was closed" in issues.status(landing)
+    assert "lost its label" in issues.status(queued)
+
+    team.label(queued, LABEL)
+    issues.restart()
+    issues.settle()
+    assert issues.task(queued, ".2").state == "ready"
+    assert issues.id(queued, ".2") in issues.status(queued)
+
+    store.cancel(issues.id(queued, ".2"), "Not now.")
+    issues.settle()
+    assert "was cancelled" in issues.status(queued)
+    assert len(issues.task_ids()) == 3
+
+
+def test_a_failure_is_not_quoted_and_closing_its_issue_starts_the_dependent(issues, store):
+    team = issues.team
+    first = team.open_issue("One", label=LABEL)
+    second = team.open_issue("Two", f"Depends on #{first}", label=LABEL)
+    issues.settle()
+    issues.submit(store.claim(QUEUE, "agent"), ok=False, error="password=hunter2")
+    lease = store.claim(QUEUE, "agent")
+    schema = source.blocked.answer_schema(issues.id(first))
+    store.park(lease.task_id, lease.fencing_token, "Run anyway?", input_schema=schema)
+    issues.settle()
+    assert "tessera retry" in issues.status(first)
+    assert "hunter2" not in issues.status(first)
+    assert "blocked" in issues.status(second)
+    assert issues.task(second).state == "waiting"
+    team.close(first)
+    issues.settle()
+    assert issues.task(second).state == "ready"
+
+
+def test_a_task_that_retention_removed_does_not_run_again(issues, store, world):
+    team = issues.team
+    number = team.open_issue("One", label=LABEL)
+    issues.settle()
+    store.cancel(issues.id(number), "Not now.")
+    store.enqueue(queue=QUEUE, kind="other", brief={}, task_id="newest")
+    store.set_retention("tasks", QUEUE, 1)
+    world.pass_seconds(2 * 86_400)
+    store.remove_expired()
+    issues.restart()
+    issues.settle()
+    assert issues.task_ids() == ["newest"]
+    assert "no longer stored" in issues.status(number)
+    team.unlabel(number, LABEL)
+    issues.settle()
+    team.label(number, LABEL)
+    issues.restart()
+    issues.settle()
+    assert issues.task_ids() == ["newest", issues.id(number, ".2")]
+
+
+def test_a_backlog_is_admitted_as_agents_need_it_and_a_cycle_waits(issues, store, monkeypatch):
+    monkeypatch.setattr(source, "READY_MAX", 2)
+    team = issues.team
+    team.open_issue("One", "Depends on #2", label=LABEL)
+    team.open_issue("Two", "Depends on #1", label=LABEL)
+    numbers = [team.open_issue(title, label=LABEL) for title in ("Three", "Four", "Five")]
+    issues.settle()
+    assert issues.task_ids() == [issues.id(number) for number in numbers[:2]]
+    assert "Waiting for #2" in issues.status(1)
+    assert "Waiting for #1" in issues.status(2)
+    store.claim(QUEUE, "agent")
+    issues.settle()
+    assert issues.task_ids() == [issues.id(number) for number in numbers]
+
+
+def test_lost_responses_and_restarts_leave_one_task_and_one_comment(github_team, store, stack):
+    proxy = stack.enter_context(closing(LossyProxy(github_team)))
+    issues = Source(github_team, store, stack, proxy.url)
+    numbers = [github_team.open_issue(title, label=LABEL) for title in ("One", "Two")]
+    for _ in numbers:
+        proxy.drop_next("POST .*/comments$")
+        with pytest.raises(ForgeUnavailable):
+            issues.settle()
+        issues.restart()
+    github_team.comment(numbers[0], issues.status(numbers[0]), by="bot")  # as if a request had been delayed
+    issues.settle()
+    assert issues.task_ids() == [issues.id(number) for number in numbers]
+    assert all("Queued." in issues.status(number) for number in numbers)
+
+
+def test_one_lander_polls_and_another_takes_over(github_team, tmp_path, monkeypatch):
+    monkeypatch.setattr(poller, "SOON_SECONDS", 0.05)
+    polled = {"a": threading.Event(), "b": threading.Event()}
+
+    def polling(store, name):
+        settings = github_team.settings(issues=config.Issues(LABEL), poll_seconds=0.05)
+        forge = open_forge(settings, github_team.env)
+        monkeypatch.setattr(forge, "open_issues", lambda _: polled[name].set() or [])
+        return poller.running(
+            forge, store, WorkerSpec(name, "/", (QUEUE,), forge=settings), print, real_runtime()
+        )
+
+    with tessera.open(tmp_path / "store.db") as store, ExitStack() as first:
+        for queue in (QUEUE, "tasks.landing"):
+            store.define_queue(queue)
+        offers, enqueue = [], store.enqueue
+        monkeypatch.setattr(store, "enqueue", lambda *task, **more: offers.append(enqueue(*task, **more)))
+        started_at = store.counts().as_of
+        first.enter_context(polling(store, "a"))
+        assert until(lambda: poller.progress_since(store, [QUEUE], started_at), "a poll").ended == 0
+        with polling(store, "b"):
+            until(lambda: len(offers) > 2, "the second lander's claims")
+            assert not polled["b"].is_set()
+            first.close()
+            assert polled["b"].wait(60)
+        counts = store.counts().queues["tasks.forge"]
+        assert (counts.ready, counts.leased, counts.done) == (0, 0, 2)
+
+
+@pytest.mark.parametrize(
+    ("body", "numbers"),
+    [
+        ("Depends on #1, #2 and #3. See also #4.", (1, 2, 3)),
+        ("**Blocked by:**\r\n- [ ] #5\r\n- #6\r\n\r\nRelated: #7", (5, 6)),
+        ("This no longer depends on #1", ()),
+        ("<!--\nDepends on #1\n-->\n```\nBlocked by #2\n```", ()),
+    ],
+)
+def test_dependencies_in_a_description(body, numbers):
+    issue = Issue(9, "Title", body, "maintainer", True, (), "", "")
+    assert text.of(issue, [], lambda _: True).depends_on == numbers
+
+
+def test_a_long_conversation_fits_in_a_brief():
+    issue = Issue(9, "Title", "Body", "maintainer", True, (), "", "")
+    comments = [Comment(number, "maintainer", "ü" * 60_000, "") for number in range(20)]
+    found = text.of(issue, comments, lambda _: True).text
+    assert len(found.encode()) < 500_000
+    assert found.endswith("too long to include.]")
