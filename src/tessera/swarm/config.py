@@ -177,6 +177,7 @@ class PullRequests(Struct, frozen=True, forbid_unknown_fields=True):
 
     merge: bool = False  # merge when the forge allows it, instead of leaving that to people
     rounds: PositiveInt = 5  # how often CI, comments and conflicts may send a task back
+    ci: bool = True  # merge only after at least one CI job has reported
 
 
 class Issues(Struct, frozen=True, forbid_unknown_fields=True):
@@ -201,6 +202,11 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
     def is_polled(self) -> bool:
         """True if the swarm takes issues from the forge or opens pull requests there."""
         return self.pull_requests is not None or self.issues is not None
+
+
+def uses_pull_requests(forge: Forge | None) -> bool:
+    """Return True if branches land through pull requests."""
+    return forge is not None and forge.pull_requests is not None
 
 
 class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
@@ -242,6 +248,10 @@ def parse(content: bytes, path: Path) -> Swarm:
     if (forge := swarm.forge) is not None:
         if forge.pull_requests and not swarm.landing.push:
             raise InvalidRequest(f'{path}: pull requests need a remote: set push = "origin" under [landing]')
+        if forge.pull_requests and swarm.landing.tick:
+            raise InvalidRequest(
+                f"{path}: ticks would make pull requests conflict with each other: remove `tick` from [landing]"
+            )
         if forge.issues and forge.issues.queue not in (None, *swarm.queues):
             raise InvalidRequest(f"{path}: [forge.issues]: no agents work on the queue {forge.issues.queue}")
     return swarm

@@ -67,7 +67,7 @@ def agent_worker(
     """
     agents, runtime = spec.agents, real_runtime()
     assert agents is not None
-    repository = Repository(Path(spec.repository), spec.landing, say)
+    repository = Repository(Path(spec.repository), spec.landing, say, spec.forge)
     repository.checkout.commit_of(repository.target)
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
     for queue in spec.queues if spec.lands else ():
@@ -86,7 +86,9 @@ def agent_worker(
         grace_seconds=GRACE_SECONDS + 1,
         listener=reporter,
     )
-    gate, monitor = Gate(store, say, has_lander=spec.is_supervised), blocked.Monitor(store, spec.queues)
+    pull_requests = spec.lands and repository.uses_pull_requests
+    gate = Gate(store, say, has_lander=spec.is_supervised or pull_requests, pull_requests=pull_requests)
+    monitor = blocked.Monitor(store, spec.queues)
     with _handler(settings, store, breaker) as (handler, may_claim):
 
         async def before_claim() -> float | list[str]:

@@ -20,9 +20,12 @@ from tessera.core.timestamps import instant_us, rfc3339
 from tessera.swarm import blockers
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
+from tessera.swarm.landing import tasks as landings
+from tessera.swarm.pull_requests import state as pull_requests
 from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
+from tessera.swarm.supervisor.progress import read_title
 
 if TYPE_CHECKING:
     from tessera import models
@@ -163,6 +166,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
                 running,
                 "No tasks are running.",
             ),
+            *_pull_requests(store, totals, now_us),
             Section(
                 "Queues",
                 ("queue", "", "running", "ready", "waiting", "failed", "done", "USD in 24 h"),
@@ -318,6 +322,23 @@ def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
             yield Row(
                 f"silent {name}", (name, "stopped responding", _age(worker.lapsed_at, now_us), "", "", "")
             )
+
+
+def _pull_requests(store: Tessera, totals: dict[str, models.QueueCounts], now_us: int) -> Iterator[Section]:
+    """Yield the section with the landings that wait for their pull request, if there are any."""
+    queues = [name for name, each in totals.items() if each.ready and name.endswith(landings.QUEUE_SUFFIX)]
+    waiting = (found for queue in queues for found in pull_requests.waiting(store, queue) if found[1].link)
+    rows = [
+        Row(
+            f"pull request {task.task_id}",
+            (_short(read_title(store, task.task_id)), str(state.link), _age(task.created_at, now_us)),
+            task.queue,
+            task.task_id,
+        )
+        for task, state in islice(waiting, ROWS_MAX)
+    ]
+    if rows:
+        yield Section("Pull requests", ("what", "progress", "age"), rows, "")
 
 
 def _queues(

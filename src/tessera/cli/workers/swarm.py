@@ -103,7 +103,7 @@ def up(
     with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):
         checkout.ignore_store(env["TESSERA_STORE"])
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
-        repository = Repository(checkout.root, swarm.landing, say)
+        repository = Repository(checkout.root, swarm.landing, say, swarm.forge)
         with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
             running = RunningSwarm(swarm, repository, store, env, advice, say, real_runtime())
             if plan is not None:

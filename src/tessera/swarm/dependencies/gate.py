@@ -26,6 +26,7 @@ from tessera.worker.attempt import Handler
 POSTPONE_SECONDS: Final = 1.0
 POSTPONE_SHARE: Final = 0.1
 POSTPONE_SECONDS_MAX: Final = 30.0
+PULL_REQUEST_SECONDS_MAX: Final = 300.0  # a pull request may be open for weeks
 CLAIMS_PER_SECOND_MAX: Final = 5  # of all tasks that one dependency postpones
 RECHECK_SECONDS: Final = 60  # doubles with each park
 
@@ -33,8 +34,13 @@ RECHECK_SECONDS: Final = 60  # doubles with each park
 class Gate:
     """Postpones or parks the tasks whose dependencies are not ready, and completes joins."""
 
-    def __init__(self, store: Tessera, say: Callable[[str], object], *, has_lander: bool) -> None:
-        """Without `has_lander`, tasks wait only for a landing that is running, since none may ever start."""
+    def __init__(self, store: Tessera, say: Callable[[str], object], *, has_lander: bool, pull_requests: bool = False) -> None:
+        """Without `has_lander`, tasks wait only for a landing that is running, since none may ever start.
+
+        With `pull_requests`, a task also waits for the landings of its subtasks, whose changes its own pull
+        request would otherwise repeat.
+        """
+        self._pull_requests = pull_requests
         self._store = store
         self._say = say
         self._has_lander = has_lander
@@ -45,7 +51,7 @@ class Gate:
         """Wrap an async handler, so that it receives only the tasks that may start."""
 
         async def guarded(lease: Lease, context: Context) -> Any:
-            if lease.dependencies or lease.kind == JOIN_KIND:
+            if lease.dependencies or (lease.children and self._pull_requests) or lease.kind == JOIN_KIND:
                 try:
                     if (outcome := await asyncio.to_thread(self._decide, context)) is not None:
                         return outcome
@@ -59,6 +65,9 @@ class Gate:
         """Return the outcome of the lease, or None if the handler should run."""
         lease, saved = context.lease, checkpoint.read(context.handover.checkpoint)
         is_paid = saved is not None and saved.failures == lease.failures and (saved.finished or saved.answer)
+        for child in lease.children if self._pull_requests and not is_paid else ():
+            if (subtask := resolution.resolve(self._store, child.task_id)) and self._must_wait_for(subtask):
+                return self._postpone(lease, subtask)
         if lease.children or is_paid:
             return None
         dependencies = resolution.of_lease(self._store, lease)
@@ -96,7 +105,8 @@ class Gate:
         postponed = self._postponed.setdefault(dependency.task_id, set())
         postponed.add(lease.task_id)
         waited = (instant_us(lease.claimed_at) - instant_us(dependency.deciding.created_at)) / SECOND_US
-        backoff = min(POSTPONE_SHARE * waited, POSTPONE_SECONDS_MAX)
+        longest = PULL_REQUEST_SECONDS_MAX if self._pull_requests else POSTPONE_SECONDS_MAX
+        backoff = min(POSTPONE_SHARE * waited, longest)
         return Release(max(POSTPONE_SECONDS, backoff, len(postponed) / CLAIMS_PER_SECOND_MAX))
 
     def _block(self, context: Context, failed: Dependency) -> Park | Release:

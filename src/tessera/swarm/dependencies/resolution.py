@@ -77,6 +77,14 @@ def resolve(store: Tessera, task_id: str) -> Dependency | None:
     return Dependency(task_id, State.LANDED, task, landing)
 
 
+def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
+    """Return the commit as which a pull request was merged. It need not name the task's own commit."""
+    if dependency.state is not State.LANDED or dependency.landing is None:
+        return None
+    outcome = outcomes.parse(stored_output(store, dependency.landing.task_id))
+    return outcome.landed if isinstance(outcome, outcomes.Landed) and outcome.pull_request else None
+
+
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
     """Return a task's dependencies. Each finished join is followed by the unlanded work that it passes on."""
     states = {given.task_id: given.state for given in lease.dependencies}

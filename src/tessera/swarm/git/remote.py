@@ -148,6 +148,13 @@ class Remote:
         if refspecs:
             self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
 
+    def delete_branch(self, branch: str, commit: str) -> None:
+        """Delete a branch if it is still at a commit. A failure only leaves the branch behind."""
+        lease = f"--force-with-lease={HEADS}{branch}:{commit}"
+        self._git.succeeds(*_PUSH, lease, "--", self.name, f":{HEADS}{branch}", timeout=NETWORK_SECONDS)
+        with locked(self._clone.state / "fetch.lock"):
+            self._git.succeeds("update-ref", "-d", self._fetched_ref(branch))
+
     def _push_lfs_files(self, commit: str) -> None:
         """Upload a commit's Git LFS files, as the `pre-push` hook would."""
         if any((self._clone.lfs_store / "objects").glob("*")):

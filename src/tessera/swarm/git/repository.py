@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.config import Landing
+from tessera.swarm.config import Forge, Landing, uses_pull_requests
 from tessera.swarm.git import legacy_worktrees
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout
@@ -25,12 +25,14 @@ class Repository:
         directory: Path,
         landing: Landing | None = None,
         say: Callable[[str], object] = lambda _: None,
+        forge: Forge | None = None,
     ) -> None:
         """Open the checkout that contains `directory`, and create its private clone if necessary.
 
         `say` receives messages for the user. Raise `InvalidRequest` if the checkout is unusable.
         """
         self.landing = landing or Landing()
+        self.uses_pull_requests = uses_pull_requests(forge)  # then unpushed commits are never used
         self.checkout = checkout = Checkout(directory)
         self.root = checkout.root
         sign = self.landing.sign
@@ -86,6 +88,8 @@ class Repository:
         """
         remote = self.remote.fetch(self.target) if self.remote else None
         local = self.local_target()
+        if remote is not None and self.uses_pull_requests:
+            return remote
         if remote is None or self.replaces_remote(local, remote):
             return local
         assert self.remote is not None

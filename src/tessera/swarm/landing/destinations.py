@@ -85,6 +85,8 @@ class RemoteDestination(Destination):
         self._branch.recover()
         local = repository.local_target()  # first, so that a concurrent landing cannot make it look ahead
         tip, git = self._fetch(), repository.clone.git
+        if tip is not None and repository.uses_pull_requests:
+            return Base(tip, tip)
         if tip is None or repository.replaces_remote(local, tip):
             return Base(local, tip)
         if git.is_ancestor(local, tip) or self._remote.last_dropped_commit(target, local, tip):
@@ -114,8 +116,8 @@ class RemoteDestination(Destination):
             if tip == base.tip and isinstance(error, PushRejected):
                 raise Failed(
                     f"the push to {self._name} was rejected, so nothing has landed:\n{error}\n"
-                    'If the branch is protected, set into = "agents" under [landing], and open pull requests'
-                    " from that branch. `tessera tasks requeue` retries the landings that have died."
+                    "If the branch is protected, land through pull requests: add [forge.pull_requests] to"
+                    " swarm.toml. `tessera tasks requeue` retries the landings that have died."
                 ) from error
             if tip == base.tip:
                 raise Blocked(Kind.REMOTE, f"cannot push to {self._name}: {error}") from error
@@ -159,6 +161,8 @@ class RemoteDestination(Destination):
         local, git = repository.local_target(), repository.checkout.git
         if git.is_ancestor(tip, local):
             return None
+        if repository.uses_pull_requests and not git.is_ancestor(local, tip):
+            return f"it has unpushed commits. Run: git pull --rebase {remote.argument} {target}"
         if repository.replaces_remote(local, tip):
             return "you have rewritten it, so the next landing replaces the remote's branch"
         if not git.is_ancestor(local, tip):

@@ -34,9 +34,9 @@ class History:
         if self._signs:
             self.commit(f"{commit}^{{tree}}", [], "Test the signer")
 
-    def add(self, worktree: Worktree, onto: str, candidate: Candidate) -> str | NeedsChanges:
+    def add(self, worktree: Worktree, onto: str, candidate: Candidate, *, squash: bool = False) -> str | NeedsChanges:
         """Add a branch's work on top of a commit. Return the new tip, or why the work does not fit."""
-        work, strategy = candidate.work, self._repository.landing.strategy
+        work, strategy = candidate.work, "squash" if squash else self._repository.landing.strategy
         squashed = provenance.squashed_parts(self._git, work.commit, work.includes, onto, *work.bases)
         start = (
             self.commit(f"{onto}^{{tree}}", [onto, *squashed], "Merge base", sign=False) if squashed else onto
@@ -44,7 +44,7 @@ class History:
         worktree.reset(start)
         if conflicts := worktree.merge(work.commit):
             return NeedsChanges(self._describe_conflicts(start, work.commit, conflicts))
-        tree, message = worktree.git.text("write-tree"), _message(candidate)
+        tree, message = worktree.git.text("write-tree"), message_of(candidate)
         included = [c for c in work.includes if c not in squashed and not self._git.is_ancestor(c, onto)]
         sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
         if strategy in (None, "merge") and not squashed and self._is_signed_enough(onto, work.commit):
@@ -141,7 +141,7 @@ class History:
         return "\n\n".join(paragraphs).encode(errors="replace").decode()
 
 
-def _message(candidate: Candidate) -> str:
+def message_of(candidate: Candidate) -> str:
     """Return the work's commit message. Outputs of earlier releases have none."""
     answer = str(candidate.output.get("answer") or "")
     return candidate.work.message or compose(candidate.title, answer, "", [("Task", candidate.task.task_id)])

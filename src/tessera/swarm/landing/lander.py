@@ -54,7 +54,7 @@ def create_worker(
 
     Set `once` if the worker will land only one branch, so that it does not wait for a batch to fill.
     """
-    repository, runtime = Repository(Path(spec.repository), spec.landing, say), real_runtime()
+    repository, runtime = Repository(Path(spec.repository), spec.landing, say, spec.forge), real_runtime()
     repository.create_target()
     batch_size = 1 if once else spec.landing.batch
     turns = Turns(spec, store, runtime, batch_size)

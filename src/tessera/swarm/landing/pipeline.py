@@ -117,8 +117,8 @@ class Pipeline:
             case NeedsApproval(question, answer_schema):
                 self._say(f"{blockers.NEEDS_ANSWER}: {candidate.title}: {question}")
                 return Park(question[:QUESTION_CHARS_MAX], input_schema=answer_schema or ANSWER_SCHEMA)
-            case NeedsChanges(why, cause):
-                return msgspec.to_builtins(self._send_back(candidate, why, cause))
+            case NeedsChanges():
+                return msgspec.to_builtins(self._send_back(candidate, outcome))
             case Landed() if not candidate.is_unchanged:
                 lineage = tasks.lineage_of(candidate.context.store, candidate.task)
                 task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
@@ -127,14 +127,16 @@ class Pipeline:
                     self._say(f"landed: {candidate.title} ({_size_and_cost(candidate, outcome, task_ids)})")
         return msgspec.to_builtins(outcome)
 
-    def _send_back(self, candidate: Candidate, why: str, cause: Cause) -> SentBack:
+    def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> SentBack:
+        why, cause = needs.why, needs.cause
         work, context, causes = candidate.work, candidate.context, candidate.causes
         is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
             raise Failed(f"{work.branch} was sent back {len(causes)} times and still cannot land: {why}")
         earlier = split_brief(candidate.task.brief)[1]
         returned = Returned(
-            **msgspec.structs.asdict(work) | {"message": ""},
+            **msgspec.structs.asdict(work) | {"message": "", "commit": needs.commit or work.commit},
+            pull_request=needs.pull_request or (earlier.pull_request if earlier else None),
             why=why,
             times=len(causes) + 1,
             causes=(*causes, cause),

@@ -11,17 +11,18 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.errors import NotFound
-from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.swarm.dependencies import resolution
-from tessera.swarm.landing import tasks
+from tessera.swarm.dependencies.blocked import tasks_in
+from tessera.swarm.landing import checkpoint, tasks
 from tessera.swarm.landing.outcomes import Checked
 from tessera.swarm.pull_requests.record import Record
 from tessera.swarm.runners.work import split_brief
 from tessera.worker import Context
 
 KEY: Final = "pull_request"  # in the checkpoint, which other stages share
+COMMAND_CHARS_MAX: Final = 200
 
 
 class Awaited(StrEnum):
@@ -30,6 +31,7 @@ class Awaited(StrEnum):
     AGENT = "the agent"
     ANSWER = "an answer"
     CI = "CI"
+    FORGE = "the forge"
     MERGE = "merge"
     REVIEW = "review"
 
@@ -64,11 +66,16 @@ class State(Struct, omit_defaults=True):
     refusals: int = 0
     question_id: str | None = None  # of the open question
 
+    @property
+    def link(self) -> Link | None:
+        """The pull request, once it exists."""
+        record = self.record
+        return None if record.number is None else Link(record.number, record.url, self.waiting_for)
+
     def save(self, context: Context) -> None:
         """Write the checkpoint if this state differs from it."""
-        saved = context.store.handover(context.lease.task_id).checkpoint
-        if read(saved) != self:
-            context.checkpoint({**(saved if isinstance(saved, dict) else {}), KEY: msgspec.to_builtins(self)})
+        if load(context) != self:
+            checkpoint.save(context, KEY, self)
 
     def update(self, **fields: Any) -> None:
         """Replace fields of the record."""
@@ -79,10 +86,15 @@ class State(Struct, omit_defaults=True):
         self.update(handled=tuple(dict.fromkeys((*self.record.handled, *keys))))
 
 
-def read(checkpoint: Any) -> State | None:
+def load(context: Context) -> State | None:
+    """Return the state that this or an earlier lease of a landing has saved."""
+    return read({KEY: checkpoint.read(context, KEY)})
+
+
+def read(saved: Any) -> State | None:
     """Return the state in a landing's checkpoint, if there is one."""
     try:
-        return msgspec.convert(checkpoint[KEY], State)
+        return msgspec.convert(saved[KEY], State)
     except (KeyError, TypeError, msgspec.ValidationError):
         return None
 
@@ -118,9 +130,9 @@ def link_of(store: Tessera, task: TaskView) -> Link | None:
     return Link(record.number, record.url, (state and state.waiting_for) or Awaited.AGENT)
 
 
-def waiting(store: Tessera, landings: str, limit: int = PAGE_MAX) -> Iterator[tuple[TaskView, Link]]:
-    """Yield the landings that wait for their pull request, among the first `limit` ready ones of a queue."""
-    for task in store.tasks(landings, "ready", limit=limit).tasks:
+def waiting(store: Tessera, landings: str) -> Iterator[tuple[TaskView, State]]:
+    """Yield the landings of a queue that have given up their lease to wait for the forge."""
+    for task in tasks_in(store, landings, "ready"):
         state = read(store.handover(task.task_id).checkpoint) if task.not_before else None
-        if state and state.waiting_for and state.record.number is not None:
-            yield task, Link(state.record.number, state.record.url, state.waiting_for)
+        if state and state.waiting_for:
+            yield task, state

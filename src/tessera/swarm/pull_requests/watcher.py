@@ -25,7 +25,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import tasks
 from tessera.swarm.pull_requests import activity, state, texts
 from tessera.swarm.pull_requests.record import BRANCH_PREFIX
-from tessera.swarm.pull_requests.state import State
+from tessera.swarm.pull_requests.state import Awaited, State
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.task_status import find_all
 
@@ -76,7 +76,7 @@ class Watcher:
 
     @cached_property
     def _repository(self) -> Repository:
-        return Repository(Path(self._spec.repository), self._spec.landing, self._say)
+        return Repository(Path(self._spec.repository), self._spec.landing, self._say, self._spec.forge)
 
     def _watch(self, landing: TaskView) -> _Watched:
         known = self._watched.get(landing.task_id)
@@ -96,7 +96,7 @@ class Watcher:
         }
         for task_id, watched, saved in waiting:
             pull_request = by_branch.get(saved.record.branch)
-            if saved.waiting_for and (
+            if saved.waiting_for not in (None, Awaited.FORGE) and (
                 pull_request is None
                 or (saved.question_id is not None and saved.question_id not in unanswered)
                 or self._has_activity(watched, saved, pull_request)
@@ -106,7 +106,7 @@ class Watcher:
                 watched.state = None  # until its next lease
 
     def _has_activity(self, watched: _Watched, saved: State, pull_request: PullRequest) -> bool:
-        """Compare the fingerprints. `updated_at` ignores CI and counts whole seconds, so it is only a hint."""
+        """Compare the fingerprints. `updated_at` is only a hint: it ignores CI and counts seconds."""
         if pull_request.head != saved.record.head:
             return True
         now_us = self._runtime.now_us()

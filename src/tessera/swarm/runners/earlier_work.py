@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.core.safe_text import visible
+from tessera.library import Tessera
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.dependencies import resolution
 from tessera.swarm.git import provenance
@@ -38,16 +39,33 @@ def needed_by(context: Context, repository: Repository, base: str) -> list[Work]
     """
     lease = context.lease
     tasks = (*resolution.results(context.store, lease), *lease.children)
-    works = [work_in(output_of(context.store, task)) for task in tasks]
+    works = [
+        work_in(output_of(context.store, task))
+        for task in tasks
+        if not _is_settled(context.store, repository, task.task_id, base)
+    ]
+    returned = split_brief(lease.brief)[1]
+    works.append(returned)
+    if returned and (record := returned.pull_request) and record.head and record.head != returned.commit:
+        works.append(Work(record.branch, record.head, returned.base))  # people may have pushed to it
     needed = [
         work
-        for work in (*works, split_brief(lease.brief)[1])
+        for work in works
         if work and not provenance.landed_as(repository.clone.git, work.commit, base, *work.bases)
     ]
     for work in needed:
         if not repository.obtain(work.commit):
             raise Blocked(Kind.REMOTE, missing(repository, work))
     return needed
+
+
+def _is_settled(store: Tessera, repository: Repository, task_id: str, base: str) -> bool:
+    """Return True if a task's pull request is merged into `base`, or if it will not be merged."""
+    dependency = resolution.resolve(store, task_id) if repository.uses_pull_requests else None
+    if dependency is None or dependency.state is resolution.State.FAILED:
+        return dependency is not None
+    commit = resolution.merge_commit_of(store, dependency)
+    return commit is not None and repository.clone.git.is_ancestor(commit, base)
 
 
 def missing(repository: Repository, work: Work) -> str:

@@ -93,7 +93,9 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     assert saved.finished is not None
     store, lease, place, finished = context.store, context.lease, saved.worktree, saved.finished
     title = title_of(context.handover.title, lease.brief) or lease.task_id
-    if finished.commit == place.base:
+    returned = split_brief(lease.brief)[1]
+    has_pull_request = lands and returned is not None and returned.pull_request is not None
+    if finished.commit == place.base and not has_pull_request:  # a landing has to conclude a merged one
         if lands and repository.landing.tick and source_in(lease.brief):
             landing_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
         return {"answer": finished.answer, "branch": None}

@@ -16,6 +16,7 @@ from tessera.swarm import blockers
 from tessera.swarm.dependencies import resolution
 from tessera.swarm.dependencies.blocked import Monitor, tasks_in
 from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.pull_requests import state as pull_requests
 from tessera.swarm.supervisor.task_status import find_all
 
 BLOCKED_SECONDS: Final = 20  # in which the user can fix a problem before `--drain` gives up
@@ -47,6 +48,9 @@ class Drain:
         """Return True if a branch is landing, or can land without the help of a person."""
         for queue in self._landings:
             blocked = {question.task_id for question in blockers.open_questions(self._store, queue)}
+            now = self._store.counts().as_of
+            waiting = pull_requests.waiting(self._store, queue)
+            blocked |= {task.task_id for task, _ in waiting if (task.not_before or now) > now}
             if self._store.backlog(queue).leased or any(
                 task.task_id not in blocked for task in find_all(self._store, queue, state="ready")
             ):

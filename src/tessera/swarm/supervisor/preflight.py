@@ -86,10 +86,17 @@ class Preflight:
         """Explain what will happen if the local branch has commits that the remote lacks."""
         repository, target, remote = self._repository, self._repository.target, self._repository.remote
         assert remote is not None
+        if tip is None and repository.uses_pull_requests:
+            raise InvalidRequest(
+                f"{remote.label} has no branch {target} for pull requests, so no agent was started."
+                f" Run: git push {remote.argument} {target}"
+            )
         if tip is None:
             return f"{remote.label} has no branch {target} yet: the first landing creates it"
         counts = repository.clone.git.text("rev-list", "--left-right", "--count", f"{local}...{tip}", "--")
         ahead, behind = map(int, counts.split())
+        if ahead and repository.uses_pull_requests:
+            return f"tasks start from {target} on {remote.label}, without your unpushed commits ({ahead})"
         if repository.replaces_remote(local, tip):
             return (
                 f"you have rewritten {target}: with `force`, the next landing replaces it on {remote.label}"

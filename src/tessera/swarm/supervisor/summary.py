@@ -23,6 +23,11 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
     stuck = [task for task in tasks if task.status is Status.BLOCKED]
     yield from _blocked(store, [task for task in stuck if task.blockage is None], advice)
     yield from _blocked_by_dependencies(store, stuck, advice)
+    pull_requests = [task for task in tasks if task.status is Status.WAITING and task.reason]
+    for task in pull_requests[:LINES_MAX]:
+        yield f"{read_title(store, task.task_ids[0])}: {task.reason}"
+    if len(pull_requests) > LINES_MAX:
+        yield f"{len(pull_requests) - LINES_MAX:,} more pull requests are open: {advice.command('top')}"
     if any(task.status is Status.WAITING and task.last.wait_reason == "input" for task in tasks):
         yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
     for queue, queue_tasks in by_queue.items():

@@ -18,6 +18,7 @@ from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.landing import outcomes
 from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.pull_requests import state as pull_requests
 from tessera.triage.models import FoundTask
 
 _NOT_LANDED: Final = '"landed":null'  # in the stored output of a landing that was sent back or refused
@@ -30,7 +31,7 @@ class Status(StrEnum):
     UNCHANGED = "finished without changes"
     FAILED = "failed"  # including work that could not land
     BLOCKED = "blocked"
-    WAITING = "waiting"  # for an answer or for another task
+    WAITING = "waiting"  # for an answer, another task or a pull request
     TO_DO = "to do"
     CANCELLED = "cancelled"
     DISMISSED = "dismissed"
@@ -43,7 +44,7 @@ class UserTask:
     task_ids: list[str]  # of the original, its requeues and its send-backs
     last: FoundTask  # the task or landing that decides the status
     status: Status
-    reason: str = ""  # why it failed or is blocked
+    reason: str = ""  # why it failed or is blocked, or what its pull request waits for
     blockage: blocked.Blockage | None = None  # set if a failed dependency blocks it
 
 
@@ -75,6 +76,9 @@ class _Snapshot:
             question.task_id: question.question
             for queue in queues
             for question in blockers.open_questions(store, queue)
+        }
+        self._links = {
+            task.task_id: str(state.link) for task, state in pull_requests.waiting(store, landings) if state.link
         }
         self._blockages = {
             task_id: blockage for blockage in blocked.read(store, queues) for task_id in blockage.task_ids
@@ -141,4 +145,6 @@ class _Snapshot:
             return task, Status.BLOCKED, ""
         if task.task_id in self._problems:
             return task, Status.BLOCKED, self._problems[task.task_id]
+        if task.task_id in self._links:
+            return task, Status.WAITING, self._links[task.task_id]
         return task, Status.WAITING if task.state == "waiting" else Status.TO_DO, ""

@@ -1,0 +1,197 @@
+"""The git side of a pull request: build its commits, check them, push them and clean up."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.safe_text import visible
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git import provenance, submodules
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import name_of
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.check import Checker, CheckFailure
+from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
+from tessera.swarm.landing.outcomes import NeedsChanges
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.pull_requests import texts
+from tessera.swarm.runners.commit_message import with_trailers
+from tessera.swarm.runners.work import Cause
+
+RECHECK_US: Final = 300 * SECOND_US  # how long a failure of the check is remembered
+
+
+class Branches:
+    """Works on the branches of pull requests. `tip` is the target's commit, and `head` the branch's."""
+
+    def __init__(
+        self, repository: Repository, checker: Checker, say: Callable[[str], object], runtime: Runtime
+    ) -> None:
+        assert repository.remote is not None
+        self._repository = repository
+        self._remote = repository.remote
+        self._git = repository.clone.git
+        self._checker = checker
+        self._history = History(repository, say)
+        self._runtime = runtime
+        self._failures: dict[str, tuple[int, CheckFailure]] = {}  # by tree, with the time of expiry
+
+    def fetch(self, branch: str) -> str | None:
+        """Return the commit of a branch on the remote, if it exists. May raise `Blocked`."""
+        try:
+            return self._remote.fetch(branch)
+        except GitError as error:
+            raise Blocked(Kind.REMOTE, f"cannot fetch {branch} on {self._remote.label}: {error}") from error
+
+    def tip(self) -> str:
+        """Return the target's commit on the remote, which lacks the user's unpushed commits."""
+        target, remote = self._repository.target, self._remote
+        if (tip := self.fetch(target)) is None:
+            advice = f"Run: git push {remote.argument} {target}"
+            raise Blocked(Kind.REMOTE, f"{remote.label} has no branch {target} for pull requests. {advice}")
+        return tip
+
+    def push(self, commit: str, branch: str, head: str | None) -> bool:
+        """Fast-forward a branch from `head`. Return False if another push came first."""
+        try:
+            self._remote.push(commit, branch)
+        except GitError as error:
+            if (current := self.fetch(branch)) == head:
+                raise Blocked(Kind.REMOTE, f"cannot push {branch} to {self._remote.label}: {error}") from error
+            return current == commit
+        return True
+
+    def tree(self, commit: str) -> str:
+        """Return a commit's tree."""
+        return self._git.text("rev-parse", f"{commit}^{{tree}}")
+
+    def first_commit(self, candidate: Candidate, tip: str) -> str | NeedsChanges:
+        """Return the commit with which a pull request starts, or `tip` if the work adds nothing to it."""
+        work = msgspec.structs.replace(candidate.work, message=texts.without_actions(message_of(candidate)))
+        messages = self._git.text("log", "--format=%B", f"{tip}..{work.commit}", "--")
+        closes_issues = texts.without_actions(messages) != messages
+        with self._checker.worktree(tip) as worktree:
+            added = self._history.add(worktree, tip, replace(candidate, work=work), squash=closes_issues)
+        if not isinstance(added, str):
+            return added
+        if self.tree(added) == self.tree(tip):
+            return tip
+        is_needless_merge = self._git.is_ancestor(work.commit, added) and self._git.is_ancestor(tip, work.commit)
+        return work.commit if is_needless_merge else added
+
+    def next_commit(self, candidate: Candidate, tip: str, head: str, known: str | None) -> str | NeedsChanges:
+        """Return a descendant of `head` with a later round's work and `tip`, or `head` if nothing is new.
+
+        `known` is the head from which the agent started.
+        """
+        work = candidate.work
+        with self._checker.worktree(head) as worktree:
+            both = self._merge(worktree, self._replacing(head, known, work.commit), work.commit)
+            if isinstance(both, list):
+                return NeedsChanges(describe_conflicts("commits that were pushed to the pull request", both))
+            final = self._merge(worktree, both, tip)
+            if isinstance(final, list):
+                return NeedsChanges(describe_conflicts(self._repository.target, final))
+            updated = self._merge(worktree, head, tip, sign=True)  # separately, so that the fix is easy to read
+            if isinstance(updated, str) and self.tree(updated) == self.tree(final):
+                return head
+            source = [(provenance.SOURCE_TRAILER, work.commit)]
+            message = with_trailers(texts.without_actions(message_of(candidate)), source)
+            parents = [updated] if isinstance(updated, str) else [head, tip]
+            commit = self._history.commit(self.tree(final), parents, message)
+            if (worktree.path / submodules.FILE).exists():
+                worktree.reset(commit)
+                if why := submodules.check_out(worktree, tip):
+                    return NeedsChanges(why)
+            return commit
+
+    def updated(self, head: str, tip: str) -> str | list[str]:
+        """Return `head` with the target merged into it, or the files that conflict."""
+        if self._git.is_ancestor(tip, head):
+            return head
+        with self._checker.worktree(head) as worktree:
+            return self._merge(worktree, head, tip, sign=True)
+
+    def conflicts(self, head: str, tip: str) -> list[str]:
+        """Return the files in which a branch conflicts with the target."""
+        if self._git.merges_cleanly(tip, head):  # needs no worktree, which a check may be using
+            return []
+        with self._checker.worktree(head) as worktree:
+            return worktree.merge(tip)
+
+    def has_all_of(self, tip: str, commit: str, known: str | None) -> bool:
+        """Return True if a commit adds nothing to the target, into which the head `known` was merged."""
+        with self._checker.worktree(tip) as worktree:
+            merged = self._merge(worktree, self._replacing(tip, known, commit), commit)
+        return isinstance(merged, str) and self.tree(merged) == self.tree(tip)
+
+    def check(self, candidate: Candidate, commit: str, tip: str) -> str | None:
+        """Return why a commit fails the local check. Raise `Blocked` if the target fails it as well."""
+        if (failure := self._failure(candidate, commit)) is None:
+            return None
+        if (broken := self._failure(candidate, tip)) is not None:
+            is_hopeless = Cause.MERGE_QUEUE in candidate.causes or failure.is_like(broken) or broken.cannot_run
+            if is_hopeless and not blockers.was_answered(candidate.context, Kind.TARGET_FAILS):
+                where = f"{self._repository.target}, even without this branch"
+                advice = "Fix that, or give any answer to this question to send the task back to an agent."
+                raise Blocked(Kind.TARGET_FAILS, f"{broken.describe(where)}\n{advice}")
+        return failure.describe("the merged state")
+
+    def share(self, commit: str) -> None:
+        """Keep a head available to the agent of any machine, even if the branch is rewritten or deleted."""
+        self._repository.clone.export_commit(commit)
+        try:
+            self._remote.push_work(commit)
+        except GitError as error:
+            raise Blocked(Kind.REMOTE, f"cannot push to {self._remote.label}: {error}") from error
+
+    def clean_up(self, candidate: Candidate, branch: str, head: str, sources: Collection[str]) -> None:
+        """Delete the remote's branch if it is still at `head`, and the refs of the commits that it replaced."""
+        self._remote.delete_branch(branch, head)
+        self._remote.delete_work(sources)
+        local = self._repository.branches
+        for task in tasks.lineage_of(candidate.context.store, candidate.task):
+            for name, commit in local.of_task(name_of(task.task_id)).items():
+                if any(self._git.is_ancestor(commit, source) for source in sources):
+                    local.delete(name, if_part_of=commit)
+
+    def _failure(self, candidate: Candidate, commit: str) -> CheckFailure | None:
+        context, tree, now_us = candidate.context, self.tree(commit), self._runtime.elapsed_us()
+        self._failures = {key: entry for key, entry in self._failures.copy().items() if entry[0] > now_us}
+        if known := self._failures.get(tree):  # blocked landings are retried often
+            return known[1]
+        context.progress(f"running {(self._repository.landing.check or '')[:150]}")
+        if failure := self._checker.run(commit, lambda: context.lost or context.stopping):
+            self._failures[tree] = (self._runtime.elapsed_us() + RECHECK_US, failure)
+        return failure
+
+    def _replacing(self, commit: str, known: str | None, work: str) -> str:
+        """Return a stand-in for a commit that has squashed or rebased `known`, which is its merge base."""
+        if known is None or self._git.is_ancestor(known, commit) or not self._git.is_ancestor(known, work):
+            return commit
+        return self._history.commit(self.tree(commit), [commit, known], "Merge base", sign=False)
+
+    def _merge(self, worktree: Worktree, onto: str, commit: str, *, sign: bool = False) -> str | list[str]:
+        """Return the merge of two commits, or the files that conflict."""
+        if self._git.is_ancestor(commit, onto):
+            return onto
+        worktree.reset(onto)
+        if conflicts := worktree.merge(commit):
+            return conflicts
+        message = f"Merge branch '{self._repository.target}'\n"
+        return self._history.commit(worktree.git.text("write-tree"), [onto, commit], message, sign=sign)
+
+
+def describe_conflicts(other: str, files: list[str]) -> str:
+    """Return the text with which conflicts go back to the agent."""
+    names = ", ".join(files[:FILES_SHOWN_MAX]).encode(errors="replace").decode()
+    return f"Conflicts with {other} in {visible(names)}{' and others' if len(files) > FILES_SHOWN_MAX else ''}."

@@ -1,0 +1,115 @@
+"""Push a round's work to the branch of its pull request, and keep the description up to date."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import msgspec
+
+from tessera.core.errors import TesseraError
+from tessera.swarm.forges.model import PullRequest
+from tessera.swarm.git import provenance
+from tessera.swarm.issues.origin import origin_in
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.history import message_of
+from tessera.swarm.landing.outcomes import Landed, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
+from tessera.swarm.pull_requests import texts
+from tessera.swarm.pull_requests.visit import Visit
+from tessera.swarm.runners.commit_message import trailers_of
+from tessera.swarm.runners.task_costs import used_by
+
+
+def push(visit: Visit) -> Outcome | None:
+    """Check the work and push it, which starts CI. Return None once the branch has it."""
+    outcome = _push(visit)
+    record = visit.state.record
+    if outcome is None:
+        visit.state.is_pushed = True
+        visit.save()
+    elif isinstance(outcome, NeedsChanges):
+        if not tasks.is_held(visit.context):
+            return Postponed()  # a cancelled landing must not start an agent
+        if record.head is not None:
+            return msgspec.structs.replace(outcome, pull_request=visit.record_for_agent())
+    elif isinstance(outcome, Refused) and record.number is not None:
+        text = "A person has refused the agent's latest changes, which ends the task."
+        texts.comment_once(visit.forge, record.number, "refused", visit.candidate.task.task_id, text)
+        visit.forge.close_pull_request(record.number)
+    return outcome
+
+
+def _push(visit: Visit) -> Outcome | None:
+    candidate, branches, repository = visit.candidate, visit.branches, visit.services.repository
+    work, record, git = candidate.work, visit.state.record, repository.clone.git
+    tip, head = branches.tip(), branches.fetch(record.branch)
+    if head is not None:
+        visit.set_head(head)
+        is_old = visit.earlier is not None and git.is_ancestor(work.commit, head)
+        if not is_old and provenance.landed_as(git, work.commit, head, *work.bases):
+            return None  # an earlier lease has pushed it
+    elif record.number is not None:  # deleting the branch closes the pull request
+        return Postponed(visit.services.settings.poll_seconds)
+    elif landed := provenance.landed_as(git, work.commit, tip, *work.bases):
+        return _landed_without_pull_request(visit, landed)
+    if held := hold_for_approval(repository, candidate, tip):
+        return held
+    if head is None:
+        commit = branches.first_commit(candidate, tip)
+    else:
+        commit = branches.next_commit(candidate, tip, head, visit.earlier.head if visit.earlier else None)
+    if not isinstance(commit, str):
+        return commit
+    if commit == head:
+        visit.state.is_unchanged = True
+        return None
+    if commit == tip:
+        return _landed_without_pull_request(visit, tip)
+    if held := hold_git_programs(repository, candidate, tip, commit):
+        return held
+    if why := visit.check(commit, tip):
+        return NeedsChanges(why)
+    visit.save()
+    if not tasks.is_held(visit.context) or not branches.push(commit, record.branch, head):
+        return Postponed()
+    visit.set_head(commit)
+    return None
+
+
+def _landed_without_pull_request(visit: Visit, commit: str) -> Landed:
+    repository = visit.services.repository
+    assert repository.remote is not None
+    repository.remote.delete_work(visit.sources)
+    return Landed(commit, repository.target, visit.candidate.work.branch, repository.remote.label)
+
+
+def describe(visit: Visit, pull_request: PullRequest | None) -> PullRequest:
+    """Open the pull request, or update Tessera's section of its description."""
+    forge, message = visit.forge, message_of(visit.candidate)
+    if pull_request is None:
+        title, target = texts.inert(message.partition("\n")[0]), visit.services.repository.target
+        pull_request = forge.create_pull_request(visit.state.record.branch, target, title, _section(visit))
+        visit.state.update(number=pull_request.number, url=pull_request.url)
+    elif not visit.state.is_shown and (body := texts.updated(pull_request.body, _section(visit))) != (
+        pull_request.body
+    ):
+        forge.edit_pull_request(pull_request.number, pull_request.title, body)
+    return pull_request
+
+
+def _section(visit: Visit) -> str:
+    candidate, store = visit.candidate, visit.context.store
+    message = message_of(candidate).rstrip()
+    trailers = trailers_of(message)
+    summary = (message.rpartition("\n\n")[0] if trailers else message).partition("\n")[2].strip()
+    usd = 0.0
+    for task in tasks.lineage_of(store, candidate.task):
+        for task_id in (task.task_id, tasks.landing_id(task.task_id)):  # a landing pays for the reviewer
+            with suppress(TesseraError):
+                usd += used_by(store, task_id).usd
+    facts = [f"{key}: {value}" for key, value in trailers] + ([f"Cost: ${usd:,.2f}"] if usd else [])
+    origin = origin_in(candidate.task.brief)
+    if origin is None:
+        return texts.description(summary, None, facts)
+    is_local = origin.repository.lower() == visit.forge.repository.lower()
+    return texts.description(summary, f"{'' if is_local else origin.repository}#{origin.number}", facts)

@@ -1,0 +1,212 @@
+"""The landing target that opens a pull request for a task and follows it until it is merged or closed.
+
+Each lease reads the forge and does the next step that is missing. A crash or a lost response therefore
+repeats nothing and loses nothing.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from functools import cache
+from typing import Final
+
+import msgspec
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.library.admin_check import is_admin
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.forges.connect import open_forge
+from tessera.swarm.forges.model import Comment, ForgeError, ForgeUnavailable, PullRequest
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.check import Checker
+from tessera.swarm.landing.destinations import Destination
+from tessera.swarm.landing.outcomes import Landed, Outcome, Postponed, Refused
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.pull_requests import activity, feedback, merging, publishing, rounds, texts
+from tessera.swarm.pull_requests.activity import Activity
+from tessera.swarm.pull_requests.branch import Branches, describe_conflicts
+from tessera.swarm.pull_requests.state import Awaited
+from tessera.swarm.pull_requests.visit import Services, Visit
+from tessera.swarm.spec import WorkerSpec
+
+CI_WAIT_US: Final = 600 * SECOND_US  # for the other jobs after one has failed, and for the first job
+_NO_CI: Final = "no CI"
+
+
+class PullRequestTarget:
+    """Lands branches through pull requests."""
+
+    def __init__(
+        self,
+        spec: WorkerSpec,
+        store: Tessera,
+        repository: Repository,
+        checker: Checker,
+        destination: Destination,
+        say: Callable[[str], object],
+        runtime: Runtime,
+    ) -> None:
+        """Raise `InvalidRequest` if no token is found."""
+        assert spec.forge is not None
+        assert spec.forge.pull_requests is not None
+        self._services = Services(
+            repository,
+            Branches(repository, checker, say, runtime),
+            open_forge(spec.forge, os.environ, runtime),
+            spec.forge,
+            spec.forge.pull_requests,
+            cache(lambda: spec.is_supervised and is_admin(store)),
+            say,
+        )
+        self._destination = destination
+        self._merger = merging.Merger()
+        self._is_unavailable = False
+
+    def follow(self, candidate: Candidate) -> Outcome | None:
+        """The stage that skips all later ones if the work is pushed, or its pull request has ended."""
+        visit = Visit(self._services, candidate)
+        return None if visit.is_first else self._run(visit, may_push=False)
+
+    def land(self, candidate: Candidate) -> Outcome:
+        """Push the work, open its pull request, and do whatever that needs next."""
+        outcome = self._run(Visit(self._services, candidate), may_push=True)
+        assert outcome is not None
+        return outcome
+
+    def _run(self, visit: Visit, *, may_push: bool) -> Outcome | None:
+        try:
+            outcome = self._step(visit, may_push=may_push)
+        except ForgeUnavailable as error:
+            if not self._is_unavailable:
+                self._services.say(f"waiting for the forge: {error}")
+            self._is_unavailable = True
+            visit.state.waiting_for = Awaited.FORGE
+            visit.save()
+            return Postponed(error.retry_seconds)
+        except (Blocked, ForgeError) as error:
+            visit.state.waiting_for = None
+            visit.save()
+            if isinstance(error, Blocked):
+                raise
+            raise Blocked(Kind.REMOTE, str(error), self._services.settings.poll_seconds) from error
+        self._is_unavailable = False
+        if not isinstance(outcome, Postponed) or not outcome.seconds:
+            visit.state.waiting_for = None
+        visit.save()
+        if isinstance(outcome, Landed):
+            self._destination.sync_checkout()
+        return outcome
+
+    def _step(self, visit: Visit, *, may_push: bool) -> Outcome | None:
+        pull_request = _find(visit)
+        if pull_request is not None and pull_request.state == "merged":
+            return merging.conclude(visit, pull_request)
+        if pull_request is not None and pull_request.state == "closed":
+            return Refused(visit.candidate.work.branch, f"a person has closed {pull_request.url}")
+        if not visit.state.is_pushed:
+            if not may_push:
+                return None
+            if (outcome := publishing.push(visit)) is not None:
+                return outcome
+            if pull_request is not None:  # it may have been merged or closed meanwhile
+                return self._step(visit, may_push=False)
+        pull_request = publishing.describe(visit, pull_request)
+        return self._react(visit, pull_request)
+
+    def _react(self, visit: Visit, pull_request: PullRequest) -> Outcome:
+        state, repository, head = visit.state, self._services.repository, pull_request.head
+        if pull_request.into != repository.target:
+            advice = f"Change its base back to {repository.target}, or close it."
+            raise Blocked(Kind.REMOTE, f"{pull_request.url} now goes into {pull_request.into}. {advice}")
+        is_known = head == state.record.head and repository.clone.import_commit(head)
+        if not is_known and visit.branches.fetch(pull_request.branch) != head:
+            state.waiting_for = Awaited.CI  # the forge has not noticed the latest push yet
+            return Postponed(activity.pause_seconds(visit.now_us - state.head_at, 1.0))
+        state.is_shown, state.is_unchanged = True, state.is_unchanged and head == state.record.head
+        visit.set_head(head)
+        seen = activity.read(visit.forge, pull_request)
+        if seen.fingerprint != state.fingerprint:
+            state.fingerprint, state.changed_at, state.refusals = seen.fingerprint, visit.now_us, 0
+        visit.state.handle(*_cancellations(visit, seen.comments))
+        state.tip = visit.branches.tip()
+        conflicts = visit.branches.conflicts(head, state.tip)
+        state.has_conflict = bool(conflicts)
+        problems = {rounds.CONFLICT: describe_conflicts(repository.target, conflicts)} if conflicts else {}
+        current = rounds.Round(visit, seen)
+        state.failed_at = (state.failed_at or visit.now_us) if seen.checks_in("failed") else 0
+        if state.failed_at:
+            is_early = visit.now_us < state.failed_at + CI_WAIT_US and not (problems or current.requests)
+            if is_early and seen.checks_in("pending") and state.question_id is None:
+                return visit.wait(Awaited.CI, state.failed_at + CI_WAIT_US)
+            problems[rounds.CI] = ""
+        if (outcome := current.decide(problems)) is not None:
+            return outcome
+        outcome = self._advance(visit, seen, current)
+        if state.waiting_for is not Awaited.ANSWER and isinstance(outcome, Postponed | Landed):
+            current.withdraw_question()
+        return outcome
+
+    def _advance(self, visit: Visit, seen: Activity, current: rounds.Round) -> Outcome:
+        """Wait for CI and for people, or merge a pull request that has no open feedback."""
+        state, rules, pull_request = visit.state, self._services.rules, seen.pull_request
+        if seen.checks_in("pending"):
+            return visit.wait(Awaited.CI)
+        if rules.ci and not seen.checks:
+            if visit.now_us < state.head_at + CI_WAIT_US:
+                return visit.wait(Awaited.CI, state.head_at + CI_WAIT_US)
+            if rules.merge:
+                self._warn_of_missing_ci(visit)
+                return visit.wait(Awaited.CI)
+        verdicts = {review.verdict for review in feedback.verdicts(visit.forge, seen.reviews)}
+        if pull_request.is_draft or "changes_requested" in verdicts:
+            return visit.wait(Awaited.REVIEW)
+        is_approved = feedback.approvals(visit.forge, seen.reviews, pull_request.head)
+        awaited = Awaited.MERGE if is_approved else Awaited.REVIEW
+        if not rules.merge:
+            return visit.wait(awaited)
+        registered_at_us = state.head_at + int(self._services.settings.poll_seconds * SECOND_US)
+        if rules.ci and visit.now_us < registered_at_us:  # a fast job can end before a slow one is listed
+            return visit.wait(Awaited.CI, registered_at_us)
+        result = self._merger.merge(visit, pull_request, awaited)
+        if isinstance(result, str):
+            return current.decide({rounds.CHECK: result}) or Postponed()
+        if result is not None:
+            return result
+        merged = visit.forge.pull_request(pull_request.number)
+        return merging.conclude(visit, merged) if merged.state == "merged" else Postponed(1)
+
+    def _warn_of_missing_ci(self, visit: Visit) -> None:
+        if _NO_CI not in visit.handled:
+            visit.state.handle(_NO_CI)
+            self._services.say(
+                f"warning: no CI job has started for {visit.state.record.url}, so Tessera does not merge it."
+                " If the repository has no CI, set ci = false under [forge.pull_requests]"
+            )
+
+
+def _find(visit: Visit) -> PullRequest | None:
+    """Return the task's pull request. Reopen it if it was closed only because the task was cancelled."""
+    forge, record, lease = visit.forge, visit.state.record, visit.context.lease
+    if record.number is not None:
+        pull_request = forge.pull_request(record.number)
+    elif visit.is_first and visit.context.store.task(lease.task_id).requeued_from is None:
+        return None  # the checkpoint is written before the first push
+    elif found := forge.find_pull_request(record.branch, visit.services.repository.target):
+        visit.state.update(number=found.number, url=found.url)
+        pull_request = found
+    else:
+        return None
+    if pull_request.state == "closed" and (keys := _cancellations(visit, forge.comments(pull_request.number))):
+        forge.reopen_pull_request(pull_request.number)
+        visit.state.handle(*keys)
+        return msgspec.structs.replace(pull_request, state="open")
+    return pull_request
+
+
+def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
+    """Return the keys of the comments with which the watcher has closed the pull request since it was open."""
+    keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
+    return [key for key in keys if key not in visit.handled]

@@ -1,0 +1,122 @@
+"""One lease of a landing that goes through a pull request."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from tessera.core.errors import NotFound
+from tessera.core.limits import SECOND_US
+from tessera.core.timestamps import instant_us
+from tessera.swarm import blockers, config
+from tessera.swarm.forges.model import Forge
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.worktrees import name_of
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.outcomes import Checked, Postponed
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.pull_requests import activity, state
+from tessera.swarm.pull_requests.branch import Branches
+from tessera.swarm.pull_requests.record import BRANCH_PREFIX, Record
+from tessera.swarm.pull_requests.state import Awaited, State
+
+NAME_CHARS_MAX: Final = 60
+# If a watcher wakes the landing, its own delay is only a fallback. It equals the time for which it was idle.
+WATCHED_SECONDS_MIN: Final = 600.0
+WATCHED_SECONDS_MAX: Final = 6 * 3_600.0
+
+
+@dataclass(frozen=True)
+class Services:
+    """What all landings of a lander share."""
+
+    repository: Repository
+    branches: Branches
+    forge: Forge
+    settings: config.Forge
+    rules: config.PullRequests
+    is_watched: Callable[[], bool]
+    say: Callable[[str], object]
+
+
+class Visit:
+    """A landing's state during one lease, and the steps that several phases need."""
+
+    def __init__(self, services: Services, candidate: Candidate) -> None:
+        self.services, self.forge, self.branches = services, services.forge, services.branches
+        self.candidate, self.context = candidate, candidate.context
+        self.now_us = instant_us(self.context.lease.claimed_at)
+        self.earlier = state.inherited(candidate.task)
+        saved = state.load(self.context)
+        self.is_first = saved is None and self.earlier is None
+        # The checkpoint is small, so it lists only what this landing has handled.
+        record = self.earlier or Record(saved.record.branch if saved else _branch_name(candidate))
+        self.state = saved or State(msgspec.structs.replace(record, handled=(), sources=()))
+
+    @property
+    def handled(self) -> set[str]:
+        """The keys of everything that was acted on in this round or an earlier one."""
+        return {*(self.earlier.handled if self.earlier else ()), *self.state.record.handled}
+
+    @property
+    def sources(self) -> list[str]:
+        """The commits of tasks that the pull request stands for."""
+        work = self.candidate.work
+        return [*dict.fromkeys([*(self.earlier.sources if self.earlier else ()), *work.includes, work.commit])]
+
+    def record_for_agent(self, *delivered: str) -> Record:
+        """Return the record with which the work is sent back, and make its head available."""
+        record = self.state.record
+        if record.head is not None:
+            self.branches.share(record.head)
+        return msgspec.structs.replace(
+            record,
+            handled=tuple(sorted({*self.handled, *delivered})),
+            sources=tuple(dict.fromkeys(filter(None, [*self.sources, record.head]))),
+        )
+
+    def save(self) -> None:
+        """Write the checkpoint."""
+        self.state.save(self.context)
+
+    def set_head(self, head: str) -> None:
+        """Record the branch's commit."""
+        if head != self.state.record.head or not self.state.head_at:
+            self.state.update(head=head)
+            self.state.head_at, self.state.failed_at = self.now_us, 0
+
+    def check(self, commit: str, tip: str) -> str | None:
+        """Return why a commit fails the local check. The tree that passed last is not checked again."""
+        command, tree = self.services.repository.landing.check, self.branches.tree(commit)
+        if not command or (self.state.checked and self.state.checked.tree == tree):
+            return None
+        if (why := self.branches.check(self.candidate, commit, tip)) is None:
+            self.state.checked = Checked(command[: state.COMMAND_CHARS_MAX], commit, tree=tree)
+        return why
+
+    def wait(self, awaited: Awaited, until_us: int | None = None) -> Postponed:
+        """Give up the lease until the pull request changes, or at the latest until a time."""
+        saved, poll_seconds = self.state, self.services.settings.poll_seconds
+        blockers.resolve(self.context)
+        if awaited is not saved.waiting_for:
+            saved.waiting_for = awaited
+            self.services.say(f"{self.candidate.title}: {saved.link}")
+        idle_us = self.now_us - saved.changed_at
+        seconds = activity.pause_seconds(idle_us, poll_seconds)
+        if self.services.is_watched():
+            seconds = max(seconds, WATCHED_SECONDS_MIN, min(idle_us / SECOND_US, WATCHED_SECONDS_MAX))
+        return Postponed(seconds if until_us is None else min(seconds, (until_us - self.now_us) / SECOND_US))
+
+
+def _branch_name(candidate: Candidate) -> str:
+    """Derive a name from the user's task. Its time of creation tells it from a namesake in another store."""
+    task_id, created_at = tasks.attempts_of(candidate.task)[0], candidate.task.created_at
+    with suppress(NotFound):
+        created_at = candidate.context.store.task(task_id).created_at
+    suffix = hashlib.sha256(f"{task_id} {created_at}".encode()).hexdigest()[:8]
+    return f"{BRANCH_PREFIX}{name_of(task_id)[:NAME_CHARS_MAX]}-{suffix}"
