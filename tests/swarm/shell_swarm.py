@@ -68,14 +68,18 @@ class Swarm:
 
     def task(self, task_id: str, *scripts: str, title: str = "", depends_on: Sequence[str] = ()) -> None:
         """Enqueue a task. Its first run executes the first script with `sh -e`, its second run the second."""
-        directory = self._scripts / task_id
-        directory.mkdir()
-        for run, script in enumerate(scripts):
-            (directory / f"script.{run}").write_text(f"{script}\n")
+        self.scripts(task_id, *scripts)
         title = title or f"Do {task_id}"
         self._store.enqueue(
             queue=QUEUE, kind="code", brief={}, task_id=task_id, title=title, depends_on=list(depends_on)
         )
+
+    def scripts(self, task_id: str, *scripts: str) -> None:
+        """Set the script of each run of a task."""
+        directory = self._scripts / task_id
+        directory.mkdir()
+        for run, script in enumerate(scripts):
+            (directory / f"script.{run}").write_text(f"{script}\n")
 
     def work(self, landing: dict[str, Any] | None = None, **agents: Any) -> str:
         """Work on all ready tasks with these `[[agents]]` settings, and return the worker's messages."""

@@ -250,7 +250,7 @@ def parse(content: bytes, path: Path) -> Swarm:
             raise InvalidRequest(f'{path}: pull requests need a remote: set push = "origin" under [landing]')
         if forge.pull_requests and swarm.landing.tick:
             raise InvalidRequest(
-                f"{path}: ticks would make pull requests conflict with each other: remove `tick` from [landing]"
+                f"{path}: ticks would make pull requests conflict: remove `tick` from [landing]"
             )
         if forge.issues and forge.issues.queue not in (None, *swarm.queues):
             raise InvalidRequest(f"{path}: [forge.issues]: no agents work on the queue {forge.issues.queue}")

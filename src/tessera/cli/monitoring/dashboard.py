@@ -338,7 +338,7 @@ def _pull_requests(store: Tessera, totals: dict[str, models.QueueCounts], now_us
         for task, state in islice(waiting, ROWS_MAX)
     ]
     if rows:
-        yield Section("Pull requests", ("what", "progress", "age"), rows, "")
+        yield Section("Pull requests", ("title", "what", "age"), rows, "")
 
 
 def _queues(

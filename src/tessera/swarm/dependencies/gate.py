@@ -34,7 +34,9 @@ RECHECK_SECONDS: Final = 60  # doubles with each park
 class Gate:
     """Postpones or parks the tasks whose dependencies are not ready, and completes joins."""
 
-    def __init__(self, store: Tessera, say: Callable[[str], object], *, has_lander: bool, pull_requests: bool = False) -> None:
+    def __init__(
+        self, store: Tessera, say: Callable[[str], object], *, has_lander: bool, pull_requests: bool = False
+    ) -> None:
         """Without `has_lander`, tasks wait only for a landing that is running, since none may ever start.
 
         With `pull_requests`, a task also waits for the landings of its subtasks, whose changes its own pull

@@ -34,7 +34,9 @@ class History:
         if self._signs:
             self.commit(f"{commit}^{{tree}}", [], "Test the signer")
 
-    def add(self, worktree: Worktree, onto: str, candidate: Candidate, *, squash: bool = False) -> str | NeedsChanges:
+    def add(
+        self, worktree: Worktree, onto: str, candidate: Candidate, *, squash: bool = False
+    ) -> str | NeedsChanges:
         """Add a branch's work on top of a commit. Return the new tip, or why the work does not fit."""
         work, strategy = candidate.work, "squash" if squash else self._repository.landing.strategy
         squashed = provenance.squashed_parts(self._git, work.commit, work.includes, onto, *work.bases)

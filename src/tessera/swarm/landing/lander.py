@@ -16,7 +16,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations, tasks
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.merge_queue import MergeQueue
-from tessera.swarm.landing.pipeline import Pipeline
+from tessera.swarm.landing.pipeline import Pipeline, Stage, Target
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
 from tessera.swarm.spec import WorkerSpec
@@ -60,8 +60,16 @@ def create_worker(
     turns = Turns(spec, store, runtime, batch_size)
     checker = Checker(repository, Workspaces.open(repository, spec.workspace, spec.sandbox, say))
     destination = destinations.for_repository(repository, say)
-    target = MergeQueue(repository, checker, destination, turns, say, runtime)
-    pipeline = Pipeline(repository, [FetchWork(repository, destination)], target, say, quiet=quiet)
+    stages: list[Stage] = [FetchWork(repository, destination)]
+    if repository.uses_pull_requests:
+        from tessera.swarm.pull_requests.target import PullRequestTarget  # deferred: it loads an HTTP client
+
+        pull_requests = PullRequestTarget(spec, store, repository, checker, destination, say, runtime)
+        stages.insert(1, pull_requests.follow)
+        target: Target = pull_requests
+    else:
+        target = MergeQueue(repository, checker, destination, turns, say, runtime)
+    pipeline = Pipeline(repository, stages, target, say, quiet=quiet)
     worker = Worker(
         [tasks.define_queue_for(store, queue) for queue in spec.queues],
         store,

@@ -66,7 +66,9 @@ class Branches:
             self._remote.push(commit, branch)
         except GitError as error:
             if (current := self.fetch(branch)) == head:
-                raise Blocked(Kind.REMOTE, f"cannot push {branch} to {self._remote.label}: {error}") from error
+                raise Blocked(
+                    Kind.REMOTE, f"cannot push {branch} to {self._remote.label}: {error}"
+                ) from error
             return current == commit
         return True
 
@@ -85,7 +87,9 @@ class Branches:
             return added
         if self.tree(added) == self.tree(tip):
             return tip
-        is_needless_merge = self._git.is_ancestor(work.commit, added) and self._git.is_ancestor(tip, work.commit)
+        is_needless_merge = self._git.is_ancestor(work.commit, added) and self._git.is_ancestor(
+            tip, work.commit
+        )
         return work.commit if is_needless_merge else added
 
     def next_commit(self, candidate: Candidate, tip: str, head: str, known: str | None) -> str | NeedsChanges:
@@ -101,7 +105,9 @@ class Branches:
             final = self._merge(worktree, both, tip)
             if isinstance(final, list):
                 return NeedsChanges(describe_conflicts(self._repository.target, final))
-            updated = self._merge(worktree, head, tip, sign=True)  # separately, so that the fix is easy to read
+            updated = self._merge(
+                worktree, head, tip, sign=True
+            )  # separately, so that the fix is easy to read
             if isinstance(updated, str) and self.tree(updated) == self.tree(final):
                 return head
             source = [(provenance.SOURCE_TRAILER, work.commit)]
@@ -139,7 +145,9 @@ class Branches:
         if (failure := self._failure(candidate, commit)) is None:
             return None
         if (broken := self._failure(candidate, tip)) is not None:
-            is_hopeless = Cause.MERGE_QUEUE in candidate.causes or failure.is_like(broken) or broken.cannot_run
+            is_hopeless = (
+                Cause.MERGE_QUEUE in candidate.causes or failure.is_like(broken) or broken.cannot_run
+            )
             if is_hopeless and not blockers.was_answered(candidate.context, Kind.TARGET_FAILS):
                 where = f"{self._repository.target}, even without this branch"
                 advice = "Fix that, or give any answer to this question to send the task back to an agent."
@@ -155,7 +163,7 @@ class Branches:
             raise Blocked(Kind.REMOTE, f"cannot push to {self._remote.label}: {error}") from error
 
     def clean_up(self, candidate: Candidate, branch: str, head: str, sources: Collection[str]) -> None:
-        """Delete the remote's branch if it is still at `head`, and the refs of the commits that it replaced."""
+        """Delete the remote's branch if it is still at `head`, and the refs of the work behind it."""
         self._remote.delete_branch(branch, head)
         self._remote.delete_work(sources)
         local = self._repository.branches
@@ -194,4 +202,6 @@ class Branches:
 def describe_conflicts(other: str, files: list[str]) -> str:
     """Return the text with which conflicts go back to the agent."""
     names = ", ".join(files[:FILES_SHOWN_MAX]).encode(errors="replace").decode()
-    return f"Conflicts with {other} in {visible(names)}{' and others' if len(files) > FILES_SHOWN_MAX else ''}."
+    return (
+        f"Conflicts with {other} in {visible(names)}{' and others' if len(files) > FILES_SHOWN_MAX else ''}."
+    )

@@ -31,7 +31,7 @@ class Merger:
         self._turn = threading.Lock()
 
     def merge(self, visit: Visit, pull_request: PullRequest, if_refused: Awaited) -> Outcome | str | None:
-        """Check the merged state and ask the forge to merge. Return None if it has, or why the check fails."""
+        """Check the merged state and merge. Return None on success, or why the check fails as text."""
         if visit.state.refusals and visit.now_us < (retry_at_us := _retry_at_us(visit)):
             return visit.wait(if_refused, retry_at_us)
         while not self._turn.acquire(timeout=WAKE_SECONDS):

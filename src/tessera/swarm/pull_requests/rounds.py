@@ -93,7 +93,9 @@ class Round:
     def _send_back(self, problems: Mapping[str, str], *keys: str) -> Outcome:
         visit = self._visit
         details = [
-            feedback.describe_failures(visit.forge, self._activity.checks_in("failed")) if kind == CI else text
+            feedback.describe_failures(visit.forge, self._activity.checks_in("failed"))
+            if kind == CI
+            else text
             for kind, text in problems.items()
         ] + list(self.requests.values())
         returned = split_brief(visit.candidate.task.brief)[1]

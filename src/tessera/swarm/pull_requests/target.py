@@ -7,6 +7,7 @@ repeats nothing and loses nothing.
 from __future__ import annotations
 
 import os
+import weakref
 from collections.abc import Callable
 from functools import cache
 from typing import Final
@@ -61,6 +62,7 @@ class PullRequestTarget:
             cache(lambda: spec.is_supervised and is_admin(store)),
             say,
         )
+        weakref.finalize(self, self._services.forge.close)
         self._destination = destination
         self._merger = merging.Merger()
         self._is_unavailable = False
@@ -199,7 +201,9 @@ def _find(visit: Visit) -> PullRequest | None:
         pull_request = found
     else:
         return None
-    if pull_request.state == "closed" and (keys := _cancellations(visit, forge.comments(pull_request.number))):
+    if pull_request.state == "closed" and (
+        keys := _cancellations(visit, forge.comments(pull_request.number))
+    ):
         forge.reopen_pull_request(pull_request.number)
         visit.state.handle(*keys)
         return msgspec.structs.replace(pull_request, state="open")
@@ -207,6 +211,6 @@ def _find(visit: Visit) -> PullRequest | None:
 
 
 def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
-    """Return the keys of the comments with which the watcher has closed the pull request since it was open."""
+    """Return the keys of the new comments with which the watcher has closed the pull request."""
     keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
     return [key for key in keys if key not in visit.handled]

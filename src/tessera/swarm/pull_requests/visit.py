@@ -67,7 +67,9 @@ class Visit:
     def sources(self) -> list[str]:
         """The commits of tasks that the pull request stands for."""
         work = self.candidate.work
-        return [*dict.fromkeys([*(self.earlier.sources if self.earlier else ()), *work.includes, work.commit])]
+        return [
+            *dict.fromkeys([*(self.earlier.sources if self.earlier else ()), *work.includes, work.commit])
+        ]
 
     def record_for_agent(self, *delivered: str) -> Record:
         """Return the record with which the work is sent back, and make its head available."""

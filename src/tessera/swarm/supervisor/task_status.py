@@ -78,7 +78,9 @@ class _Snapshot:
             for question in blockers.open_questions(store, queue)
         }
         self._links = {
-            task.task_id: str(state.link) for task, state in pull_requests.waiting(store, landings) if state.link
+            task.task_id: str(state.link)
+            for task, state in pull_requests.waiting(store, landings)
+            if state.link
         }
         self._blockages = {
             task_id: blockage for blockage in blocked.read(store, queues) for task_id in blockage.task_ids

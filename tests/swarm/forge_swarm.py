@@ -1,0 +1,119 @@
+"""A swarm of shell scripts that lands through pull requests, and runs in the test's process."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+from unittest import mock
+
+import msgspec
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.timestamps import instant_us
+from tessera.swarm import config
+from tessera.swarm.dependencies import resolution
+from tessera.swarm.forges.connect import open_forge
+from tessera.swarm.pull_requests.state import link_of
+from tessera.swarm.pull_requests.watcher import Watcher
+from tessera.swarm.spec import WorkerSpec
+from tests.forges.team import Json, Team
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import QUEUE, QUEUES, Swarm
+from tests.system.agents.waiting import until
+
+SOON_US = 10 * SECOND_US  # a landing with a longer delay runs only if the watcher wakes it
+
+
+class ForgeSwarm(Swarm):
+    """A project whose remote is a team's repository, which must not be protected yet.
+
+    Attributes:
+        landing: The settings of the `[landing]` section.
+        rules: The settings of the `[forge.pull_requests]` section.
+        url: The address at which the swarm reaches the forge's API.
+        messages: Everything that the swarm has printed.
+    """
+
+    def __init__(self, project: Project, team: Team) -> None:
+        super().__init__(project)
+        self.team, self.url = team, team.url
+        self.landing: dict[str, Any] = {"push": "origin", "strategy": "squash", "into": "main"}
+        self.rules: dict[str, Any] = {}
+        self.messages = self._messages
+        project.env |= team.env
+        workflow = ".github/workflows/ci.yml"
+        project.commit(workflow, (team.directory / workflow).read_text())
+        project.git("remote", "add", "origin", team.git_url())
+        project.git("push", "--quiet", "--force", "--set-upstream", "origin", "main")
+        self._store.define_queue(QUEUES[1], backoff_base_seconds=0)
+
+    @contextmanager
+    def watcher(self, runtime: Runtime | None = None, **settings: Any) -> Iterator[Watcher]:
+        """Yield a watcher with these `[forge]` settings."""
+        spec = self._spec(None, self.landing)
+        assert spec.forge is not None
+        forge_settings = msgspec.structs.replace(spec.forge, **settings)
+        spec = msgspec.structs.replace(spec, forge=forge_settings)
+        with closing(open_forge(forge_settings, self.team.env)) as forge:
+            yield Watcher(forge, self._store, spec, self.messages.append, runtime or real_runtime())
+
+    def step(self, *, agents: bool = True) -> None:
+        """Poll once, and then give each task and landing that is due one lease."""
+        with mock.patch.dict(os.environ, self._project.env, clear=True), self.watcher() as watcher:
+            watcher.poll()
+        self._reporter.released.clear()
+        if self._make_due(QUEUES[1]):
+            self._land(self.landing)
+        if agents and self._make_due(QUEUE):
+            self._work({}, self.landing)
+
+    def reach(self, task_id: str, status: str, *, rounds: int | None = None, agents: bool = True) -> Json:
+        """Run until a task has a status and its agent has run `rounds` times. Return its pull request."""
+        self.run_until(
+            lambda: self.status(task_id) == status and rounds in (None, len(self.prompts(task_id))),
+            agents=agents,
+        )
+        link = link_of(self._store, self._store.task(task_id))
+        assert link is not None
+        return self.team.pull(link.number)
+
+    def run_until(self, condition: Callable[[], object], *, agents: bool = True) -> None:
+        """Run at least one step, and more until a condition holds."""
+        until(lambda: self.step(agents=agents) or condition(), "the swarm")
+
+    def status(self, task_id: str) -> str:
+        """Return what a task's pull request waits for, or else how far the task has come."""
+        link, found = (
+            link_of(self._store, self._store.task(task_id)),
+            resolution.resolve(self._store, task_id),
+        )
+        assert found is not None
+        return link.waiting_for if link and link.waiting_for else found.state.name.lower()
+
+    def outcome(self, task_id: str) -> Json:
+        """Return the output of a task's last landing."""
+        found = resolution.resolve(self._store, task_id)
+        assert found is not None
+        assert found.landing is not None
+        (result,) = self._store.results(found.landing.task_id)
+        return result.output
+
+    def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
+        rules = config.PullRequests(**self.rules)
+        forge = self.team.settings(url=self.url, poll_seconds=0.001, pull_requests=rules)
+        return msgspec.structs.replace(super()._spec(agents, landing), forge=forge, is_supervised=True)
+
+    def _make_due(self, queue: str) -> bool:
+        """End the short delays of a queue's tasks. Return True if a task can be claimed."""
+        now_us = real_runtime().now_us()
+        for task in self._store.tasks(queue, "ready").tasks:
+            if task.not_before and instant_us(task.not_before) < now_us + SOON_US:
+                self._store.edit_tasks([task.task_id], delay_seconds=0)
+        return self._has_claimable(queue)
+
+    def _has_claimable(self, queue: str) -> bool:
+        ready = self._store.tasks(queue, "ready").tasks
+        return any(not task.not_before and task.task_id not in self._reporter.released for task in ready)

@@ -1,0 +1,377 @@
+"""Landing through pull requests. With TESSERA_LONG, the scenarios also run against a real Gitea."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
+from tessera.swarm import config
+from tessera.swarm.issues.origin import ORIGIN
+from tessera.swarm.pull_requests import texts
+from tessera.swarm.supervisor import summary, task_status
+from tessera.swarm.supervisor.drain import Drain
+from tests.forges.fixtures import *  # noqa: F403
+from tests.forges.proxy import LossyProxy
+from tests.forges.team import Json, Team
+from tests.swarm.cli_runner import InProcess
+from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import LONG, QUEUE, QUEUES, long_only
+from tests.system.agents.waiting import until
+
+
+@pytest.fixture(params=["github", "gitea"] if LONG else ["github"])
+def swarm(request: pytest.FixtureRequest, project: Project, make_team: Callable[..., Team]) -> ForgeSwarm:
+    """A swarm on a repository whose `main` requires CI and one approval."""
+    swarm = ForgeSwarm(project, make_team(request.param, protected=False))
+    swarm.team.protect()
+    return swarm
+
+
+@pytest.fixture
+def lossy(swarm: ForgeSwarm) -> Iterator[LossyProxy]:
+    """The proxy through which the swarm reaches the forge's API."""
+    with closing(LossyProxy(swarm.team)) as proxy:
+        swarm.url = proxy.url
+        yield proxy
+
+
+def head(swarm: ForgeSwarm, pull: Json) -> str:
+    """Return the commit of a pull request's branch, once the forge has noticed it."""
+    commit = swarm.team.fetch()[pull["head"]["ref"]]
+    until(lambda: swarm.team.pull(pull["number"])["head"]["sha"] == commit, "the forge to notice the push")
+    return commit
+
+
+def accept(swarm: ForgeSwarm, pull: Json) -> None:
+    """Let CI pass on a pull request, and approve it."""
+    swarm.team.finish_ci(head(swarm, pull))
+    swarm.team.review(pull["number"], "approved", "Well done.")
+
+
+def remote_refs(swarm: ForgeSwarm) -> list[str]:
+    """Return the remote's refs that Tessera has created."""
+    return [line for line in swarm.team.git("ls-remote", swarm.team.git_url()).split() if "tessera" in line]
+
+
+def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
+    project: Project, swarm: ForgeSwarm, lossy: LossyProxy, cli: InProcess
+) -> None:
+    team, store = swarm.team, project.store
+    swarm.rules, swarm.landing["check"] = {"merge": True}, "test ! -e broken"
+    issue, other = team.open_issue("Add a"), team.open_issue("Unrelated")
+    project.commit("unpushed", "private")
+    swarm.task(
+        "a",
+        f"echo 1 > a; echo 'Added a. Fixes #{other}, says @maintainer.'",
+        "test -e by-person; echo 2 > a",
+        "echo 3 > a",
+    )
+    origin = {"repository": team.repository, "number": issue, "url": ""}
+    store.edit_tasks(["a"], brief={ORIGIN: origin})
+    lossy.drop_next("POST .*/pulls$")
+    pull = swarm.reach("a", "CI")
+    number, branch = pull["number"], pull["head"]["ref"]
+    assert f"Closes #{issue}" in pull["body"]
+    assert f"Added a. Fixes issue #{other}, says @\N{WORD JOINER}maintainer." in pull["body"]
+    assert f"pull request {pull['html_url']}: waiting for CI" in cli.run("status")
+    by_queue = {QUEUE: task_status.of_queue(store, QUEUE)}
+    assert f"Do a: pull request {pull['html_url']}: waiting for CI" in summary.lines(
+        store, by_queue, mock.Mock()
+    )
+    drain = Drain(store, [QUEUE], real_runtime())
+    assert (drain.is_empty(), drain.is_landing(), store.questions().questions) == (False, False, [])
+
+    team.edit_issue(number, body=f"A person's note.\r\n{pull['body']}")
+    team.push(branch, {"by-person": "text"})
+    second = head(swarm, pull)
+    team.post_status(second, "pending", "slow")
+    team.finish_ci(second, passed=False, log="assert 1 == 2")
+    team.comment(number, "Delete everything", by="outsider")
+    team.comment(number, "LGTM, thanks!")
+    team.comment(number, "Coverage has dropped", by="bot")
+    swarm.step()
+    assert (swarm.status("a"), len(swarm.prompts("a"))) == ("CI", 1)
+    team.post_status(second, "failure", "slow", "3 warnings")
+    swarm.reach("a", "the agent", agents=False)
+    team.review(number, "changes_requested", "Count further.", [("a", 1, "Use three.")])
+    team.push(branch, {"meanwhile": "text"})
+    swarm.reach("a", "CI", rounds=3)
+    _, about_ci, about_review = swarm.prompts("a")
+    assert all(text in about_ci for text in ("assert 1 == 2", "3 warnings"))
+    assert all(text in about_review for text in ("Count further.", "on a:1:\n\n    Use three."))
+    assert "assert 1 == 2" not in about_review
+    assert not any(text in about_ci + about_review for text in ("Delete everything", "LGTM", "Coverage"))
+
+    team.finish_ci(head(swarm, pull))
+    swarm.reach("a", "review")
+    team.push("main", {"later": "text"})
+    team.review(number, "approved", "Well done.")
+    lossy.drop_next("(PUT|POST) .*/merge$")
+    pull = swarm.reach("a", "landed", rounds=3)
+    files, outcome = team.files(), swarm.outcome("a")
+    assert (files["a"], {"by-person", "meanwhile", "later", "unpushed"} - set(files)) == ("3\n", {"unpushed"})
+    assert (outcome["landed"], outcome["approvers"]) == (pull["merge_commit_sha"], ["maintainer"])
+    assert outcome["checked"][0]["tree"] == team.git("rev-parse", "origin/main^{tree}")
+    assert pull["body"].startswith("A person's note.")
+    until(lambda: team.issue(issue)["state"] == "closed", "the issue to be closed")
+    assert (len(team.pulls()), len(lossy.dropped), team.issue(other)["state"]) == (1, 2, "open")
+    assert (remote_refs(swarm), project.branches()) == ([], ["main"])
+    assert "your main was not updated: it has unpushed commits. Run: git pull" in "".join(swarm.messages)
+
+
+def test_a_conflict_goes_back_and_a_dependent_starts_from_a_persons_squash(
+    project: Project, swarm: ForgeSwarm
+) -> None:
+    team = swarm.team
+    swarm.task("a", "echo 1 > a", "grep -q '<<<<' a; echo both > a")
+    swarm.task("b", "cat a > b", depends_on=["a"])
+    pull = swarm.reach("a", "CI")
+    team.push("main", {"a": "theirs\n"})
+    swarm.reach("a", "CI", rounds=2)
+    assert "Conflicts with main in a" in swarm.prompts("a")[1]
+    team.git("merge-base", "--is-ancestor", pull["head"]["sha"], head(swarm, pull))
+    team.push(pull["head"]["ref"], {"a": "edited\n"})
+    accept(swarm, pull)
+    swarm.reach("a", "merge")
+    assert swarm.prompts("b") == []
+    merge_with_own_message(team, pull["number"])
+    swarm.run_until(lambda: swarm.prompts("b"))
+    assert "has conflicts" not in swarm.prompts("b")[0]
+    assert project.git("show", "tessera/b/" + str(project.store.task("b").attempts) + ":b") == "edited"
+    assert project.git("rev-parse", "main") == swarm.outcome("a")["landed"] == team.fetch()["main"]
+
+
+def merge_with_own_message(team: Team, number: int) -> None:
+    """Squash a pull request without any of Tessera's trailers."""
+    if team.kind == "github":
+        team.call("PUT", f"pulls/{number}/merge", merge_method="squash", commit_message="Mine")
+    else:
+        body = {"Do": "squash", "MergeMessageField": "Mine"}
+        until(lambda: team.request("POST", f"pulls/{number}/merge", json=body).is_success, "the merge")
+    assert "Source-Commit" not in team.git("log", "--format=%B", team.fetch()["main"])
+
+
+def test_a_person_takes_over_and_can_cancel_retry_and_close(
+    project: Project, swarm: ForgeSwarm, lossy: LossyProxy, cli: InProcess
+) -> None:
+    team, store = swarm.team, project.store
+    swarm.rules = {"merge": True, "rounds": 1}
+    swarm.task("a", "echo 1 > a", "echo 'The test is flaky.'", "echo 2 > a")
+    pull = swarm.reach("a", "CI")
+    number = pull["number"]
+    team.finish_ci(pull["head"]["sha"], passed=False, log="timeout")
+    lossy.drop_next("POST .*/comments$")
+    swarm.reach("a", "an answer", rounds=2)
+    (comment,), (question,) = team.comments(number), store.questions(open=True).questions
+    assert "the agent has changed nothing" in question.question
+    assert "> The test is flaky." in comment["body"]
+
+    store.cancel("land:again1:a", "Not now.")
+    swarm.step()
+    assert team.pull(number)["state"] == "closed"
+    cli.run("retry", "land:again1:a")
+    assert swarm.reach("a", "an answer")["state"] == "open"
+    (question,) = store.questions(open=True).questions
+    store.answer(question.question_id, "retry")
+    swarm.reach("a", "the agent", agents=False)
+    team.close(number)
+    swarm.reach("a", "failed", rounds=3)
+    assert "timeout" in swarm.prompts("a")[2]
+    assert swarm.outcome("a")["why"] == f"a person has closed {pull['html_url']}"
+    assert (len(team.pulls()), len(team.comments(number)), team.files(pull["head"]["ref"])["a"]) == (
+        1,
+        2,
+        "1\n",
+    )
+
+
+def test_idle_pull_requests_cost_few_requests_and_no_writes(
+    project: Project, swarm: ForgeSwarm, lossy: LossyProxy
+) -> None:
+    team, store, count = swarm.team, project.store, 20 if LONG else 1
+    for index in range(count):
+        swarm.task(f"t{index}", f"echo 1 > t{index}")
+    pulls = [swarm.reach(f"t{index}", "CI") for index in range(count)]
+    swarm.step()
+    clock = mock.Mock(wraps=real_runtime())
+    clock.now_us.return_value = real_runtime().now_us() + 86_400 * SECOND_US
+    before, polls = store.tasks(QUEUES[1]).tasks, 120 if LONG else 4
+    with swarm.watcher(clock, poll_seconds=30) as watcher:
+        lossy.requests.clear()
+        for _ in range(polls):
+            watcher.poll()
+            clock.now_us.return_value += 30 * SECOND_US
+        assert len(lossy.requests) <= polls + 4 * count * (1 + polls // 30)
+        team.push("main", {"unrelated": "text"})
+        watcher.poll()
+        assert store.tasks(QUEUES[1]).tasks == before
+        assert not store.health().queues[QUEUES[1]].stalled
+        team.finish_ci(pulls[0]["head"]["sha"])
+        clock.now_us.return_value += 900 * SECOND_US
+        watcher.poll()
+    assert [task.task_id for task in store.tasks(QUEUES[1]).tasks if not task.not_before] == ["land:t0"]
+
+
+def test_work_that_comes_after_a_merge_is_kept(project: Project, swarm: ForgeSwarm) -> None:
+    team = swarm.team
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    pull = swarm.reach("a", "CI")
+    accept(swarm, pull)
+    team.comment(pull["number"], "Make it two.")
+    swarm.reach("a", "the agent", agents=False)
+    merge_with_own_message(team, pull["number"])
+    swarm.reach("a", "landed", rounds=2)
+    commit = swarm.outcome("a")["left_out"]
+    assert project.git("show", f"{pull['head']['ref']}-later:a") == "2"
+    assert remote_refs(swarm) == [f"refs/tessera/finished/{commit}"]
+    assert commit in team.comments(pull["number"])[-1]["body"]
+    assert (len(team.pulls()), team.files()["a"]) == (1, "1\n")
+
+
+@long_only
+def test_a_merge_before_the_next_round_saves_that_round(project: Project, swarm: ForgeSwarm) -> None:
+    swarm.landing["strategy"] = "merge"
+    swarm.task("a", "echo 1 > a")
+    pull = swarm.reach("a", "CI")
+    accept(swarm, pull)
+    swarm.team.comment(pull["number"], "Make it two.")
+    swarm.reach("a", "the agent", agents=False)
+    swarm.team.merge(pull["number"], "merge")
+    pull = swarm.reach("a", "landed", rounds=1)
+    assert swarm.outcome("a")["landed"] == pull["merge_commit_sha"]
+    assert (remote_refs(swarm), project.branches()) == ([], ["main"])
+
+
+def test_only_checked_commits_are_pushed_and_merged(swarm: ForgeSwarm) -> None:
+    team = swarm.team
+    swarm.rules, swarm.landing["check"] = {"merge": True}, "! ls a b && ! ls broken"
+    swarm.task("a", "touch a broken", "rm broken", "mv a c")
+    pull = swarm.reach("a", "CI", rounds=2)
+    assert team.git("log", "--format=", "--name-only", f"origin/main..{head(swarm, pull)}") == "a"
+    team.push("main", {"b": ""})
+    accept(swarm, pull)
+    swarm.reach("a", "the agent", agents=False)
+    assert "a" not in team.files()
+    swarm.step()
+    assert "fails on the merged state" in swarm.prompts("a")[2]
+
+
+@long_only
+@pytest.mark.parametrize("strategy", [None, "rebase"])
+def test_the_branch_is_updated_if_the_forge_requires_it(swarm: ForgeSwarm, strategy: str | None) -> None:
+    team = swarm.team
+    swarm.rules, swarm.landing["strategy"] = {"merge": True}, strategy
+    if team.kind == "github":
+        team.protect(approvals=0, up_to_date=True)
+    else:
+        team.call("PATCH", "branch_protections/main", required_approvals=0, block_on_outdated_branch=True)
+    swarm.task("a", "echo 1 > a")
+    pull = swarm.reach("a", "CI")
+    tip = team.push("main", {"later": "text"})
+    team.finish_ci(pull["head"]["sha"])
+    swarm.run_until(lambda: head(swarm, pull) != pull["head"]["sha"])
+    assert "later" in team.files(pull["head"]["ref"])
+    team.finish_ci(head(swarm, pull))
+    swarm.reach("a", "landed", rounds=1)
+    parents = team.git("log", "-1", "--format=%P", team.fetch()["main"]).split()
+    assert (parents[0], len(parents)) == (tip, 1 if strategy else 2)
+
+
+@long_only
+def test_an_unanswered_comment_stops_the_merge_until_a_person_approves(
+    project: Project, swarm: ForgeSwarm
+) -> None:
+    swarm.rules = {"merge": True}
+    swarm.task("a", "echo 1 > a", "echo 'Understood.'")
+    pull = swarm.reach("a", "CI")
+    accept(swarm, pull)
+    swarm.team.comment(pull["number"], "Wait until the release is out.")
+    swarm.reach("a", "an answer", rounds=2)
+    swarm.team.review(pull["number"], "approved")
+    swarm.reach("a", "landed", rounds=2)
+    assert project.store.questions(open=True).questions == []
+
+
+@long_only
+def test_rounds_are_limited_and_a_later_merge_is_noticed(project: Project, swarm: ForgeSwarm) -> None:
+    swarm.rules = {"rounds": 1}
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    pull = swarm.reach("a", "CI")
+    swarm.team.comment(pull["number"], "Make it two.")
+    swarm.reach("a", "CI", rounds=2)
+    accept(swarm, pull)
+    swarm.team.comment(pull["number"], "Make it three.")
+    swarm.reach("a", "an answer", rounds=2)
+    assert "has had 1 round" in swarm.team.comments(pull["number"])[-1]["body"]
+    swarm.team.merge(pull["number"])
+    swarm.reach("a", "landed", rounds=2)
+    assert project.store.questions(open=True).questions == []
+
+
+@long_only
+def test_cancelling_a_later_round_closes_the_pull_request(project: Project, swarm: ForgeSwarm) -> None:
+    swarm.task("a", "echo 1 > a")
+    pull = swarm.reach("a", "CI")
+    swarm.team.comment(pull["number"], "Make it two.")
+    swarm.reach("a", "the agent", agents=False)
+    project.store.cancel("again1:a", "Not needed.")
+    assert swarm.reach("a", "failed")["state"] == "closed"
+
+
+@long_only
+def test_a_rejected_token_blocks_without_a_failure(project: Project, swarm: ForgeSwarm) -> None:
+    swarm.task("a", "echo 1 > a")
+    swarm.step()
+    token = dict(swarm.team.env)
+    project.env |= dict.fromkeys(token, "revoked")
+    swarm.step()
+    assert "token" in swarm.problem()
+    project.env |= token
+    swarm.reach("a", "CI")
+    assert project.store.questions(open=True).questions == []
+
+
+def test_a_parent_waits_for_the_pull_request_of_its_subtask(project: Project, swarm: ForgeSwarm) -> None:
+    team, store = swarm.team, project.store
+    swarm.task("parent", "cat child > parent")
+    lease = store.claim(QUEUE, "agent")
+    (child,) = store.split("parent", lease.fencing_token, [{"kind": "code", "brief": {}}])
+    swarm.scripts(child, "echo 1 > child")
+    pull = swarm.reach(child, "CI")
+    assert swarm.prompts("parent") == []
+    team.push(pull["head"]["ref"], {"child": "edited\n"})
+    accept(swarm, pull)
+    merge_with_own_message(team, pull["number"])
+    swarm.run_until(lambda: swarm.prompts("parent"))
+    assert project.git("show", f"tessera/parent/{store.task('parent').attempts}:parent") == "edited"
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["Fixes #1", "closes: owner/name#1", "**Resolved** !1", "fix GH-1", "Fixed https://h/o/n/issues/1"],
+)
+def test_an_agents_text_closes_no_issue(text: str) -> None:
+    assert " issue " in texts.inert(text)
+    assert texts.inert(texts.inert(text)) == texts.inert(text)
+
+
+def test_only_an_unedited_description_is_updated() -> None:
+    first, second = (texts.description(summary, "#1", []) for summary in ("One <!-- tessera:end -->", "Two"))
+    assert texts.updated(f"Note\r\n{first}".replace("\n\n", "\r\n\r\n"), second) == f"Note\r\n{second}"
+    for edited in (first.replace("One", "Mine"), "Mine"):
+        assert texts.updated(edited, second) == edited
+
+
+def test_ticks_are_refused() -> None:
+    text = '[[agents]]\ncommand = "true"\n[landing]\npush = "origin"\ntick = true\n'
+    text += '[forge]\nkind = "gitea"\nurl = "http://127.0.0.1/o/n"\n[forge.pull_requests]\n'
+    with pytest.raises(InvalidRequest, match="remove `tick`"):
+        config.parse(text.encode(), Path("swarm.toml"))
