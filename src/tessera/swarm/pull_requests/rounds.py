@@ -41,7 +41,8 @@ class Round:
             (
                 asked
                 for asked in reversed(visit.context.handover.questions)
-                if asked.answer_schema == ANSWER_SCHEMA and asked.question_id not in visit.handled
+                if (asked.task_id, asked.answer_schema) == (visit.context.lease.task_id, ANSWER_SCHEMA)
+                and asked.question_id not in visit.handled
             ),
             None,
         )
