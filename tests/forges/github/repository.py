@@ -456,8 +456,8 @@ class Repository:
                 review["state"] = review["state"].replace("APPROVED", "DISMISSED")
         for comment in item.line_comments:
             if self.storage.git("diff", "--name-only", before, item.head, "--", comment["path"]):
-                comment["line"] = None  # outdated
-            elif comment["line"]:
+                comment.pop("line", None)  # outdated; the description does not allow null
+            elif "line" in comment:
                 comment["commit_id"] = item.head
 
     def queue_job(self, commit: str, name: str = "test") -> Json:

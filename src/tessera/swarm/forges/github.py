@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from typing import Final
 from urllib.parse import quote
@@ -14,15 +15,13 @@ from tessera.swarm.forges.client import Rejected
 from tessera.swarm.forges.model import Check, Comment, ForgeNotFound, MergeRefused, PullRequest, Review
 from tessera.swarm.forges.rest import RestForge, first_match, latest_statuses
 
+# If a branch must be up to date and is not, GitHub reports its required checks as missing.
+_BEHIND: Final = re.compile(r"required status check.* expected|out of date|not up to date", re.IGNORECASE)
 _OPEN_ISSUES: Final = {"state": "open", "sort": "created", "direction": "asc"}
 
 
 class _App(Struct):
     slug: str = ""
-
-
-class _Mergeability(Struct):
-    mergeable_state: str = ""
 
 
 class _Output(Struct):
@@ -100,8 +99,7 @@ class GitHub(RestForge):
             self._client.write("PUT", f"{self._path}/pulls/{number}/merge", document)
         except Rejected as error:
             if error.status in (405, 409, 422):
-                pull = self._client.get(f"{self._path}/pulls/{number}", _Mergeability)
-                is_behind = pull.mergeable_state == "behind"
+                is_behind = bool(_BEHIND.search(error.reason))
                 raise MergeRefused(error.reason or str(error), is_behind=is_behind) from None
             raise
 
