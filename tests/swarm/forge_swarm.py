@@ -16,6 +16,7 @@ from tessera.core.timestamps import instant_us
 from tessera.swarm import config
 from tessera.swarm.dependencies import resolution
 from tessera.swarm.forges.connect import open_forge
+from tessera.swarm.landing.lander import create_worker
 from tessera.swarm.pull_requests.state import link_of
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
@@ -34,6 +35,7 @@ class ForgeSwarm(Swarm):
         landing: The settings of the `[landing]` section.
         rules: The settings of the `[forge.pull_requests]` section.
         url: The address at which the swarm reaches the forge's API.
+        lander_store: The store with the key of the lander and the watcher.
         messages: Everything that the swarm has printed.
     """
 
@@ -42,6 +44,7 @@ class ForgeSwarm(Swarm):
         self.team, self.url = team, team.url
         self.landing: dict[str, Any] = {"push": "origin", "strategy": "squash", "into": "main"}
         self.rules: dict[str, Any] = {}
+        self.lander_store = project.store
         self.messages = self._messages
         project.env |= team.env
         workflow = ".github/workflows/ci.yml"
@@ -58,7 +61,7 @@ class ForgeSwarm(Swarm):
         forge_settings = msgspec.structs.replace(spec.forge, **settings)
         spec = msgspec.structs.replace(spec, forge=forge_settings)
         with closing(open_forge(forge_settings, self.team.env)) as forge:
-            yield Watcher(forge, self._store, spec, self.messages.append, runtime or real_runtime())
+            yield Watcher(forge, self.lander_store, spec, self.messages.append, runtime or real_runtime())
 
     def step(self, *, agents: bool = True) -> None:
         """Poll once, and then give each task and landing that is due one lease."""
@@ -105,6 +108,15 @@ class ForgeSwarm(Swarm):
         rules = config.PullRequests(**self.rules)
         forge = self.team.settings(url=self.url, poll_seconds=0.001, pull_requests=rules)
         return msgspec.structs.replace(super()._spec(agents, landing), forge=forge, is_supervised=True)
+
+    def _land(self, landing: dict[str, Any]) -> None:
+        spec, env = self._spec(None, landing), self._project.env
+        assert spec.forge is not None
+        with mock.patch.dict(os.environ, env, clear=True), closing(open_forge(spec.forge, env)) as forge:
+            say = self.messages.append
+            self._run(
+                create_worker(spec, self.lander_store, say, self._reporter, True, forge=forge), QUEUES[1]
+            )
 
     def _make_due(self, queue: str) -> bool:
         """End the short delays of a queue's tasks. Return True if a task can be claimed."""

@@ -73,6 +73,8 @@ def land(
     except ValueError:
         raise click.UsageError("--force needs a remote: name the remote with --push") from None
     spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, **sections)
-    with lander.polling(spec, store, warn):
-        runner = lander.create_worker(spec, store, warn, TerminalReporter(quiet), once=once, quiet=quiet)
+    with lander.polling(spec, store, warn) as forge:
+        runner = lander.create_worker(
+            spec, store, warn, TerminalReporter(quiet), once=once, quiet=quiet, forge=forge
+        )
         runner.run(once=once, drain=drain)

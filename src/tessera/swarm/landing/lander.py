@@ -49,10 +49,12 @@ def create_worker(
     once: bool = False,
     *,
     quiet: bool = False,
+    forge: Forge | None = None,
 ) -> Worker:
     """Return a worker that lands the branches of all of the spec's queues.
 
-    Set `once` if the worker will land only one branch, so that it does not wait for a batch to fill.
+    Set `once` if the worker will land only one branch, so that it does not wait for a batch to fill. Pull
+    requests need the `forge` that `polling` yields.
     """
     repository, runtime = Repository(Path(spec.repository), spec.landing, say, spec.forge), real_runtime()
     repository.create_target()
@@ -62,9 +64,10 @@ def create_worker(
     destination = destinations.for_repository(repository, say)
     stages: list[Stage] = [FetchWork(repository, destination)]
     if repository.uses_pull_requests:
-        from tessera.swarm.pull_requests.target import PullRequestTarget  # deferred: it loads an HTTP client
+        from tessera.swarm.pull_requests.target import PullRequestTarget
 
-        pull_requests = PullRequestTarget(spec, store, repository, checker, destination, say, runtime)
+        assert forge is not None
+        pull_requests = PullRequestTarget(spec, forge, repository, checker, destination, say, runtime)
         stages.insert(1, pull_requests.follow)
         target: Target = pull_requests
     else:

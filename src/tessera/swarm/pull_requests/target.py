@@ -6,21 +6,15 @@ repeats nothing and loses nothing.
 
 from __future__ import annotations
 
-import os
-import weakref
 from collections.abc import Callable
-from functools import cache
 from typing import Final
 
 import msgspec
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.library import Tessera
-from tessera.library.admin_check import is_admin
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.forges.connect import open_forge
-from tessera.swarm.forges.model import Comment, ForgeError, ForgeUnavailable, PullRequest
+from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeUnavailable, PullRequest
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
@@ -43,26 +37,23 @@ class PullRequestTarget:
     def __init__(
         self,
         spec: WorkerSpec,
-        store: Tessera,
+        forge: Forge,
         repository: Repository,
         checker: Checker,
         destination: Destination,
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
-        """Raise `InvalidRequest` if no token is found."""
         assert spec.forge is not None
         assert spec.forge.pull_requests is not None
         self._services = Services(
             repository,
             Branches(repository, checker, say, runtime),
-            open_forge(spec.forge, os.environ, runtime),
+            forge,
             spec.forge,
             spec.forge.pull_requests,
-            cache(lambda: spec.is_supervised and is_admin(store)),
             say,
         )
-        weakref.finalize(self, self._services.forge.close)
         self._destination = destination
         self._merger = merging.Merger()
         self._is_unavailable = False

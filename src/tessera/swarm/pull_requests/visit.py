@@ -13,6 +13,7 @@ import msgspec
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
+from tessera.library.admin_check import is_admin
 from tessera.swarm import blockers, config
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.repository import Repository
@@ -40,7 +41,6 @@ class Services:
     forge: Forge
     settings: config.Forge
     rules: config.PullRequests
-    is_watched: Callable[[], bool]
     say: Callable[[str], object]
 
 
@@ -110,7 +110,7 @@ class Visit:
             self.services.say(f"{self.candidate.title}: {saved.link}")
         idle_us = self.now_us - saved.changed_at
         seconds = activity.pause_seconds(idle_us, poll_seconds)
-        if self.services.is_watched():
+        if is_admin(self.context.store):  # the watcher needs such a key to end the delay
             seconds = max(seconds, WATCHED_SECONDS_MIN, min(idle_us / SECOND_US, WATCHED_SECONDS_MAX))
         return Postponed(seconds if until_us is None else min(seconds, (until_us - self.now_us) / SECOND_US))
 

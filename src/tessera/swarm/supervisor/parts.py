@@ -64,7 +64,6 @@ def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
         landing=swarm.landing,
         review=swarm.review,
         forge=swarm.forge,
-        is_supervised=True,
         poll_seconds=1,
     )
 

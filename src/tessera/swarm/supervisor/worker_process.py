@@ -44,8 +44,8 @@ def _run(spec: WorkerSpec, store: Tessera, store_env: dict[str, str]) -> None:
     if spec.agents is None:
         from tessera.swarm.landing import lander
 
-        with lander.polling(spec, store, say):
-            lander.create_worker(spec, store, say, progress, once=False).run()
+        with lander.polling(spec, store, say) as forge:
+            lander.create_worker(spec, store, say, progress, forge=forge).run()
     else:
         from tessera.swarm.workers import agent_worker
 
