@@ -74,16 +74,20 @@ class Worktrees:
         return None
 
     def begin(
-        self, task_id: str, attempt: int, base: str, reuse: Worktree | None = None
+        self, task_id: str, attempt: int, base: str, reuse: Worktree | None = None, *, named: str = ""
     ) -> tuple[Worktree, TaskBranch]:
-        """Start an attempt on a new branch at the commit `base`, in a new worktree or in `reuse`."""
+        """Start an attempt on a new branch at the commit `base`, in a new worktree or in `reuse`.
+
+        The new worktree gets the name `named` if that is free.
+        """
         name = name_of(task_id)
         used = {branch.rpartition("/")[2] for branch in self._branches.of_task(name)}
         while str(attempt) in used or self.find(f"{name}+{attempt}"):  # left by a store that is gone
             attempt += 1
         branch = f"{self._branches.prefix()}{name}/{attempt}"
         if reuse is None:
-            worktree = self.add(f"{name}+{attempt}", base, branch=branch, task_id=task_id)
+            named = named if named and not self.find(named) else f"{name}+{attempt}"
+            worktree = self.add(named, base, branch=branch, task_id=task_id)
         else:
             worktree = reuse
             self.detach(worktree, "Work between two tasks")

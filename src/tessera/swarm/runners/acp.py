@@ -15,7 +15,7 @@ from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners import feedback, task_prompt
 from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -33,7 +33,7 @@ from tessera.swarm.runners.permission_requests.asking import Asker
 from tessera.swarm.runners.permissions import ALL, READ_ONLY_MODES, Request, Rules
 from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.runners.programs import Program, program_for
-from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used, used_by
+from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.turn_usage import TurnUsage
 from tessera.swarm.sandbox.policy import Access
@@ -133,7 +133,7 @@ class AcpHandler(TaskHandler):
                     usd_max = agent.budget.usd_left(approvals.spending, used)
                     is_resumed = await self._open(conversation, context, saved, usd_max, tools)
                     await asyncio.to_thread(blockers.resolve, context)
-                    if saved.session and not is_resumed:  # the program has lost the conversation
+                    if (saved.session or saved.continues) and not is_resumed:  # the program has lost it
                         situation = [task_prompt.unfinished_work(saved.worktree)]
                         prompt = f"{self._first_prompt(context, saved, situation)}\n\n{prompt}"
                     saved.session, saved.model = conversation.session_id, conversation.model
@@ -141,6 +141,8 @@ class AcpHandler(TaskHandler):
                     turn = await _run_turn(conversation, context, prompt, job)
                     saved.model = conversation.model  # some programs resolve an alias only during the turn
                 finally:
+                    if conversation.has_worked:
+                        saved.continues = ""
                     await conversation.close()
                     await asyncio.to_thread(_record_end, conversation, job, turn)
         except CannotStart as error:  # a set-up problem, not the task's fault
@@ -170,13 +172,14 @@ class AcpHandler(TaskHandler):
         tools: ToolSocket,
     ) -> bool:
         """Open and configure the session. Return True if it is the checkpoint's session, not a new one."""
-        session_cost = await asyncio.to_thread(used_by, context.store, context.lease.task_id, saved.session)
+        session = saved.session or saved.continues
+        session_usd = await asyncio.to_thread(feedback.session_usd, context, session)
         await conversation.start()
         is_resumed = await conversation.open(
             Path(saved.worktree.path),
             tools.command,
-            saved.session or None,
-            session_cost.usd,
+            session or None,
+            session_usd,
             usd_max=usd_max,
         )
         await conversation.configure()

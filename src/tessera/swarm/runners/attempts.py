@@ -65,10 +65,14 @@ class Attempts:
         return worktree
 
     def begin(
-        self, context: Context, previous: Checkpoint | None, choice: Choice
+        self, context: Context, previous: Checkpoint | None, choice: Choice, author: Checkpoint | None
     ) -> tuple[Checkpoint, Worktree, list[str]]:
-        """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt."""
+        """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt.
+
+        `author` is the attempt of an earlier round whose conversation should continue.
+        """
         lease, repository = context.lease, self.repository
+        named = Path(author.worktree.path).name if author else ""
         try:
             base = repository.starting_point()
         except GitError as error:
@@ -81,7 +85,7 @@ class Attempts:
             earlier = repository.branches.of_task(name_of(last.task_id))
             repository.clone.refresh()
             worktree, place = repository.worktrees.begin(
-                lease.task_id, lease.attempts, base, self.shared_worktree()
+                lease.task_id, lease.attempts, base, self.shared_worktree(), named=named
             )
         except (GitError, OSError) as error:
             message = repository.explain_worktree_error(error)
@@ -103,6 +107,7 @@ class Attempts:
                 commit for commit in merged.includes if not interrupted or commit != interrupted.commit
             ],
             rejected=rejected.commit if rejected else None,
+            continues=author.session if author and worktree.name == named else "",
         )
         saved.use(choice)
         situation, returned = merged.situation, split_brief(lease.brief)[1]

@@ -43,6 +43,7 @@ class Checkpoint(Struct):
     awaits_fallback: bool = False  # the account is paused, so a fallback continues in the same worktree
     answer: str | None = None  # the agent is done, but a setup problem kept its work from being committed
     rejected: str | None = None  # the commit that a hook or the file size limit rejected
+    continues: str = ""  # the session of the task's previous round, until it has received the feedback
 
     def take_answers(self, lease: Lease) -> list[str]:
         """Return people's new answers as sentences for the agent. `Approvals` decides what they allow."""

@@ -11,7 +11,7 @@ from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice, choices_of, pick
-from tessera.swarm.runners.work import split_brief
+from tessera.swarm.runners.work import Cause, split_brief
 from tessera.worker import Context
 
 
@@ -55,7 +55,7 @@ class Chooser:
             self._say(f"switching from {current or resumed.program} to {chosen}: {title} (usage limit)")
             # A session keeps its model, so only a new one returns to the program's default.
             if current is None or current.runs != chosen.runs or (current.model and not chosen.model):
-                resumed.session = ""
+                resumed.session = resumed.continues = ""
             resumed.use(chosen)
         elif chosen != planned:
             self._say(f"switching from {planned} to {chosen}: {title} (usage limit)")
@@ -80,7 +80,8 @@ class Chooser:
         """Count how often the user's task has failed or was sent back by the merge queue."""
         lease, store = context.lease, context.store
         retries = lease.failures
-        if len(self._own) > 1 and split_brief(lease.brief)[1] is not None:
+        if len(self._own) > 1 and (returned := split_brief(lease.brief)[1]) is not None:
+            retries -= sum(cause != Cause.MERGE_QUEUE for cause in returned.causes)
             for task_id in landing_tasks.attempts_of(store.task(lease.task_id))[:-1]:
                 retries += 1
                 with suppress(NotFound):  # deleted after its retention period

@@ -22,7 +22,7 @@ from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.runners import checkpoint, results, task_prompt
+from tessera.swarm.runners import checkpoint, feedback, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.approvals import Approvals, budget_relatives
 from tessera.swarm.runners.attempts import Attempts
@@ -31,7 +31,7 @@ from tessera.swarm.runners.fallback import Chooser
 from tessera.swarm.runners.permissions import REFUSE, Request
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import LimitSignal, is_limit, paused_until
-from tessera.swarm.runners.work import title_of
+from tessera.swarm.runners.work import split_brief, title_of
 from tessera.swarm.sandbox.choice import HINT
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -147,14 +147,20 @@ class TaskHandler(ABC):
             if saved.answer is None and not await asyncio.to_thread(choose, saved):
                 return Release()
             saved.awaits_fallback = False
-        elif choice := await asyncio.to_thread(choose, None):
-            saved, worktree, news = await asyncio.to_thread(self._attempts.begin, context, previous, choice)
         else:
-            return Release()  # the last account was paused while this worker was claiming
+            author = await asyncio.to_thread(feedback.author_of, context, self._repository)
+            author = author if author and self._can_resume(author) else None
+            if not (choice := await asyncio.to_thread(choose, author)):
+                return Release()  # the last account was paused while this worker was claiming
+            saved, worktree, news = await asyncio.to_thread(
+                self._attempts.begin, context, previous, choice, author
+            )
         is_resumed, keep = kept is not None, False
         try:
             news += await asyncio.to_thread(self._attempts.prepare, context, saved, worktree, is_resumed)
-            if is_resumed and saved.session:
+            if saved.continues:
+                prompt = task_prompt.feedback(lease, saved.worktree, news)
+            elif is_resumed and saved.session:
                 prompt = task_prompt.resumed(news)
             else:
                 unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
@@ -205,7 +211,10 @@ class TaskHandler(ABC):
 
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
         dependencies = list(resolution.results(context.store, context.lease))
-        lease = msgspec.structs.replace(context.lease, dependencies=dependencies)
+        brief = context.lease.brief
+        if saved.continues:  # the feedback follows this prompt
+            brief = split_brief(brief)[0]
+        lease = msgspec.structs.replace(context.lease, brief=brief, dependencies=dependencies)
         return task_prompt.first(
             lease, context.handover, saved.worktree, self.rules, self._block.prompt, situation
         )

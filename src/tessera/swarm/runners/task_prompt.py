@@ -85,6 +85,20 @@ def resumed(news: Sequence[str]) -> str:
     return "\n\n".join([*news, "Continue the task where you stopped."])
 
 
+def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
+    """Return the prompt that tells the author of a task's work what to change."""
+    returned = split_brief(lease.brief)[1]
+    assert returned is not None
+    worktree = (
+        f"Your worktree was created again at the same path, on the branch {place.branch}. It has your work"
+        " and what has landed since, so read a file again before you edit it."
+    )
+    ending = "Make these changes, and end with a summary as before."
+    return "\n\n".join(
+        ["Your work needs changes before it can land.", returned.why, worktree, *situation, ending]
+    )
+
+
 def unfinished_work(place: TaskBranch) -> str:
     """Return the paragraph for a worktree that has the work of an interrupted attempt."""
     return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."

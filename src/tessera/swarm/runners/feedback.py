@@ -1,0 +1,43 @@
+"""Give the feedback of reviewers and pull requests to the conversation in which the work was written.
+
+Programs find a conversation by its directory, so the new attempt's worktree gets the path of the old one.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from tessera.core.errors import NotFound
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.runners import checkpoint
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.task_costs import used_by
+from tessera.swarm.runners.work import Cause, split_brief
+from tessera.worker import Context
+
+
+def author_of(context: Context, repository: Repository) -> Checkpoint | None:
+    """Return the finished attempt whose conversation a task should continue, if this machine has it.
+
+    Work that the merge queue rejects, and a retry after a failure, start a new conversation instead.
+    """
+    store, lease = context.store, context.lease
+    returned = split_brief(lease.brief)[1]
+    if returned is None or returned.causes[-1:] in ((), (Cause.MERGE_QUEUE,)) or lease.failures:
+        return None
+    with suppress(NotFound):  # deleted after its retention period
+        earlier = store.task(landing_tasks.attempts_of(store.task(lease.task_id))[-2], follow=True)
+        author = checkpoint.read(store.handover(earlier.task_id).checkpoint)
+        if author is not None and author.session:
+            path = Path(author.worktree.path)
+            return author if path.parent == repository.clone.state / "worktrees" else None
+    return None
+
+
+def session_usd(context: Context, session: str) -> float:
+    """Return what a session has cost so far, in this task and in those that it continues."""
+    store = context.store
+    members = landing_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
+    return sum(used_by(store, member.task_id, session).usd for member in members)
