@@ -30,7 +30,7 @@ SEEDS = range(36 if os.environ.get("TESSERA_LONG") == "1" else 1)
 NAMES = [f"t{number:02}" for number in range(20)]
 DEPENDENCIES = {"t05": ["t00"], "t09": ["t05"], "t12": ["t01", "t02"], "t19": ["t09", "t12"]}
 # Parts of command lines. Every process matches the empty string, so it stands for a power cut.
-VICTIMS = ("main up", "main work", "main land", "main land", "git ", "git ", "git ", "")
+VICTIMS = ("main up", "process work", "process land", "process land", "git ", "git ", "git ", "")
 KILLS = 4
 SWARM = """
 [[agents]]
