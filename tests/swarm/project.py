@@ -17,6 +17,7 @@ import psutil
 import tessera
 from tessera.swarm.runners.programs import TESSERA
 from tests.swarm import user_state
+from tests.swarm.templates import Template
 
 AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("scripted_agent.py"))])
 IDENTITY = {
@@ -41,6 +42,7 @@ _READ_ONLY = frozenset(
         "status",
     }
 )
+_TEMPLATES: dict[tuple[str, ...], Template] = {}  # by the options of `git init`
 
 
 class Project:
@@ -64,8 +66,7 @@ class Project:
             "SCRIPTED_SESSIONS": str(sessions),
             "TESSERA_PORT": "0",
         }
-        self._git("init", "--quiet", "--initial-branch=main", *init_options)
-        self.write("README", "A project.")
+        self._create_repository(init_options)
         self.user = user_state.UserState(self.path, self._git)
         self.store = tessera.open(url)
         self.store.define_queue(
@@ -188,6 +189,16 @@ class Project:
     @property
     def _repositories(self) -> Path:
         return Path(self.env["XDG_STATE_HOME"]).resolve() / "tessera" / "repositories"
+
+    def _create_repository(self, options: tuple[str, ...]) -> None:
+        if template := _TEMPLATES.get(options):
+            template.copy_to(self.path.parent)
+            self._git("update-index", "-q", "--refresh")  # the copies have new times and inodes
+        else:
+            self._git("init", "--quiet", "--initial-branch=main", *options)
+            self.write("README", "A project.")
+            user_state.create(self.path, self._git)
+            _TEMPLATES[options] = Template(self.path.parent, [self.path.name, user_state.WORKTREES])
 
     def _is_in_worktree(self, process: psutil.Process) -> bool:
         try:

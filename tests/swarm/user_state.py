@@ -6,19 +6,41 @@ from collections.abc import Callable
 from pathlib import Path
 
 DIRECTORY = "user"  # in the checkout; holds all of the user's files
+WORKTREES = "user-worktrees"  # next to the checkout
 TRACKED = ("user/edited", "user/staged")
 BRANCHES = ("user-topic", "user-worktree", "user-moved")
 _OWNED_BY_TESSERA = ("refs/heads/tessera/", "refs/heads/tessera-agents/", "refs/tessera/", "refs/remotes/")
+
+
+def create(root: Path, git: Callable[..., str]) -> None:
+    """Create the first commit in the empty repository at `root`, and add work in progress."""
+    directory, worktrees = root / DIRECTORY, root.parent / WORKTREES
+    directory.mkdir()
+    for name in ("edited", "staged"):
+        (directory / name).write_text("committed\n")
+    git("add", ".")
+    git("commit", "--quiet", "-m", "Change README")
+    git("branch", "user-topic")
+    git("worktree", "add", "--quiet", "-b", "user-worktree", str(worktrees / "present"))
+    git("worktree", "add", "--quiet", "-b", "user-moved", str(worktrees / "absent"))
+    (worktrees / "absent").rename(worktrees / "moved")  # `git worktree prune` would drop it
+    (directory / "edited").write_text("stashed\n")
+    git("stash", "--quiet")
+    for name in ("edited", "staged", "private", "ignored"):
+        (directory / name).write_text(f"the user's {name} file\n")
+    git("add", f"{DIRECTORY}/staged")
+    git("config", "alias.mine", "status --short")
+    with (root / ".git" / "info" / "exclude").open("a") as exclude:
+        exclude.write(f"/{DIRECTORY}/ignored\n")
 
 
 class UserState:
     """The user's files, index entries, stash, config, refs and other worktrees in one repository."""
 
     def __init__(self, root: Path, git: Callable[..., str]) -> None:
-        """Create the first commit in the empty repository at `root`, and add work in progress."""
+        """Record the state of a repository that `create` has prepared."""
         self._root, self._git = root, git
-        self._worktrees = root.parent / "user-worktrees"
-        self._create()
+        self._worktrees = root.parent / WORKTREES
         self.record()
 
     def record(self) -> None:
@@ -40,26 +62,6 @@ class UserState:
     def move_to(self, root: Path) -> None:
         """Follow a checkout that the test has moved."""
         self._root = root
-
-    def _create(self) -> None:
-        git, directory = self._git, self._root / DIRECTORY
-        directory.mkdir()
-        for name in ("edited", "staged"):
-            (directory / name).write_text("committed\n")
-        git("add", ".")
-        git("commit", "--quiet", "-m", "Change README")
-        git("branch", "user-topic")
-        git("worktree", "add", "--quiet", "-b", "user-worktree", str(self._worktrees / "present"))
-        git("worktree", "add", "--quiet", "-b", "user-moved", str(self._worktrees / "absent"))
-        (self._worktrees / "absent").rename(self._worktrees / "moved")  # `git worktree prune` would drop it
-        (directory / "edited").write_text("stashed\n")
-        git("stash", "--quiet")
-        for name in ("edited", "staged", "private", "ignored"):
-            (directory / name).write_text(f"the user's {name} file\n")
-        git("add", f"{DIRECTORY}/staged")
-        git("config", "alias.mine", "status --short")
-        with (self._root / ".git" / "info" / "exclude").open("a") as exclude:
-            exclude.write(f"/{DIRECTORY}/ignored\n")
 
     def _snapshot(self) -> dict[str, object]:
         git_dir = self._root / ".git"
