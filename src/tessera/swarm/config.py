@@ -17,6 +17,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
 from tessera.core.text_decoding import decoded
 from tessera.core.toml_documents import parse_toml
+from tessera.swarm.forges.address import Address
 from tessera.swarm.runners.permissions import Rules
 from tessera.swarm.sandbox import hosts
 
@@ -24,6 +25,7 @@ FILE: Final = "swarm.toml"
 DEFAULT_QUEUE: Final = "tasks"
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
 _NETWORK_HINT: Final = ': use "open", "none" or a list of hosts, such as ["pypi.org", "localhost:5432"]'
+_LIKE_A_TOKEN: Final = re.compile(r"gh[opsu]_\w{30}|github_pat_\w{30}|[0-9a-f]{40}")
 
 NonBlank = Annotated[str, Meta(pattern=r"\S")]
 PositiveFloat = Annotated[float, Meta(gt=0)]
@@ -198,6 +200,16 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
     pull_requests: PullRequests | None = None
     issues: Issues | None = None
 
+    def __post_init__(self) -> None:
+        Address.parse(self.kind, self.url)  # raises ValueError for an invalid URL
+        if self.token_env and (not self.token_env.isidentifier() or _LIKE_A_TOKEN.match(self.token_env)):
+            raise ValueError("`token_env` must be the name of an environment variable, not the token")
+
+    @property
+    def address(self) -> Address:
+        """The parts of `url`."""
+        return Address.parse(self.kind, self.url)
+
     @property
     def is_polled(self) -> bool:
         """True if the swarm takes issues from the forge or opens pull requests there."""
@@ -233,6 +245,14 @@ def read(path: Path) -> Swarm:
         return parse(path.read_bytes(), path)
     except FileNotFoundError:
         raise InvalidRequest(f"there is no {path.name} here: run `tessera init` to create one") from None
+
+
+def forge_of(root: Path) -> Forge | None:
+    """Return the `[forge]` section of a checkout's `swarm.toml`, even if another section is invalid."""
+    try:
+        return msgspec.convert(parse_toml(decoded((root / FILE).read_bytes())).get("forge"), Forge)
+    except (OSError, ValueError, msgspec.ValidationError):
+        return None
 
 
 def parse(content: bytes, path: Path) -> Swarm:

@@ -7,7 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -63,7 +63,7 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
     if root is None:
         raise NotFound("no agents have worked here: run this in their repository")
     if (live := _live_session(store, root, name)) is not None:
-        code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root)
+        code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root, os.environ)
         if code and not sys.stdin.isatty():  # in a terminal, it means that the session has exited
             raise InvalidRequest("a session can be opened only from a terminal")
         return
@@ -79,7 +79,7 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
         argv = [program.name, *program.fork_arguments, saved.session]
         if sandboxed is None:
             trust = agent_settings.trust_arguments(program.name, repository.checkout, worktree.path)
-            code = _run([*argv, *trust], worktree.path)
+            code = _run([*argv, *trust], worktree.path, repository.without_tokens(os.environ))
         else:
             code = _run_sandboxed(argv, sandboxed, worktree, saved)
         if code:
@@ -148,10 +148,10 @@ def _say(line: str) -> None:
     sys.stderr.write(f"{line}\n")
 
 
-def _run(command: list[str], directory: Path) -> int:
+def _run(command: list[str], directory: Path, env: Mapping[str, str]) -> int:
     """Run a program in the foreground of this terminal, and return its exit code."""
     _installed(command[0])
-    env = {name: value for name, value in os.environ.items() if name not in TMUX_VARIABLES}
+    env = {name: value for name, value in env.items() if name not in TMUX_VARIABLES}
     with suppress(KeyboardInterrupt):
         return subprocess.call(command, cwd=directory, env={**env, "PWD": str(directory)})  # noqa: S603
     return 0

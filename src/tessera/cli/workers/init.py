@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -13,7 +14,7 @@ from tessera.agent_programs import TESTED
 from tessera.core.errors import InvalidRequest
 
 if TYPE_CHECKING:
-    from tessera.swarm.config import Swarm
+    from tessera.swarm.config import Forge, Swarm
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.init.detection import Detected
     from tessera.swarm.init.sandbox import SandboxPlan
@@ -47,6 +48,8 @@ if TYPE_CHECKING:
 @click.option("--check", metavar="COMMAND", help="Must pass before a branch lands.  [default: detected]")
 @click.option("--into", metavar="BRANCH", help="The branch that work lands in.  [default: the current one]")
 @click.option("--push", metavar="REMOTE", help="Follow this remote, and push each landing to it.")
+@click.option("--pull-requests", is_flag=True, help="Land through pull requests on the remote's forge.")
+@click.option("--issues", metavar="LABEL", help="Turn the forge's open issues with this label into tasks.")
 @click.option(
     "--sandbox/--no-sandbox",
     "use_sandbox",
@@ -63,13 +66,16 @@ def init(
     check: str | None,
     into: str | None,
     push: str | None,
+    pull_requests: bool,
+    issues: str | None,
     use_sandbox: bool | None,
     print_only: bool,
 ) -> None:
     """Create `swarm.toml`, which configures the agents that work on this repository.
 
     Detects how to install dependencies and run tests with uv, Poetry, pip, npm, pnpm, Yarn, Bun, Cargo, Go
-    and Make. An existing file is never overwritten. A repository without commits gets an empty first commit.
+    and Make, and whether the remote is on GitHub, Gitea or Forgejo. An existing file is never overwritten. A
+    repository without commits gets an empty first commit.
 
     \b
     Example:
@@ -92,7 +98,12 @@ def init(
     programs = _with_models(agents or _installed_programs(), models)
     detected = detection.detect(checkout)
     plan = sandbox.plan(use_sandbox, detected.toolchains)
-    text = template.render(template.Choices(programs, count, live, setup, check, into, push), detected, plan)
+    if issues is not None and not issues.strip():
+        raise click.BadParameter("specify a label, as in --issues tessera", param_hint="--issues")
+    forge = _forge(checkout, push or detected.remote, is_needed=pull_requests or issues is not None)
+    push = push or (detected.remote if pull_requests else None)
+    choices = template.Choices(programs, count, live, setup, check, into, push, pull_requests, issues)
+    text = template.render(choices, detected, plan, forge)
     swarm = config.parse(text.encode(errors="surrogateescape"), path)
     if print_only:
         click.echo(text, nl=False)
@@ -103,8 +114,38 @@ def init(
         click.echo(f"warning: {warning}", err=True)
     if note := _sandbox_note(plan):
         click.echo(note, err=True)
-    if not print_only:
+    if issues is not None and not print_only:
+        click.echo(f"Next: add the label {issues} to an issue, and run `tessera up`")
+    elif not print_only:
         click.echo("Next: write one task per line in TASKS.txt, and run `tessera up TASKS.txt`")
+
+
+def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge | None:
+    """Return the remote's forge. Raise `InvalidRequest` if it is needed, but only the user can name it."""
+    from tessera.swarm.init import forge
+
+    found = forge.detect(checkout, remote, os.environ) if remote else None
+    if not is_needed or (found and not forge.is_unencrypted(found)):
+        return found
+    if found:
+        cause = f"{found.url} does not use HTTPS, so the token would be sent unencrypted"
+    else:
+        cause = (
+            "the remote was not recognized as GitHub, Gitea or Forgejo" if remote else "there is no remote"
+        )
+    raise InvalidRequest(
+        f"cannot enable pull requests or issues, because {cause}. Run `tessera init` without --pull-requests"
+        " and --issues, and then set `kind` and `url` under [forge] yourself"
+    )
+
+
+def _token_note(forge: Forge) -> str:
+    from tessera.swarm.forges import tokens
+
+    try:
+        return f"from {tokens.find(forge, os.environ).source}"
+    except InvalidRequest as error:
+        return error.detail
 
 
 def _installed_programs() -> list[str]:
@@ -141,6 +182,8 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan) -> Iterator[st
         "setup": swarm.workspace.setup,
         "copy": ", ".join(pattern.removeprefix("/") for pattern in swarm.workspace.copy),
         "check": swarm.landing.check,
+        "forge": f"{swarm.forge.url} ({swarm.forge.kind})" if swarm.forge else None,
+        "token": _token_note(swarm.forge) if swarm.forge else None,
     }
     return (f"  {name + ':':10}{value}" for name, value in rows.items() if value)
 

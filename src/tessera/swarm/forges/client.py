@@ -44,6 +44,14 @@ class Rejected(ForgeError):
         self.reason = reason  # in the forge's words
 
 
+class Missing(ForgeNotFound):
+    """A resource does not exist, or is hidden from the token."""
+
+    def __init__(self, message: str, reason: str) -> None:
+        super().__init__(message)
+        self.reason = reason  # in the forge's words
+
+
 class Client:
     """Sends requests with a token, which never leaves the API's origin. Thread-safe."""
 
@@ -63,18 +71,19 @@ class Client:
         """Yield the items of all pages, each only once. `key` names the list if a page is an object."""
         first = {**(query or {}), "per_page" if self._address.is_github else "limit": PAGE_ITEMS}
         current: Query = first
-        seen: set[int] = set()
+        seen: set[int | bytes] = set()
         for number in range(1, PAGES_MAX + 1):
             url = self._url(path, current)
             page = self._page(url)
-            body = self._decode(path, page.body, dict[str, msgspec.Raw]).get(key, b"") if key else page.body
-            raw_items = self._decode(path, bytes(body), list[msgspec.Raw]) if bytes(body) != b"null" else []
+            raw_items = self._split(path, page.body, key)
             if len(raw_items) >= PAGE_ITEMS and page.next_query is None:
                 self._cache.put(str(url), None)  # a next page could appear without changing this one's ETag
             count_before = len(seen)
-            for item in (self._decode(path, bytes(raw), shape) for raw in raw_items):
-                if item.id not in seen:
-                    seen.add(item.id)
+            for raw in raw_items:
+                item = self._decode(path, raw, shape)
+                identity = item.id or raw  # Gitea omits the id of a dependency in a hidden repository
+                if identity not in seen:
+                    seen.add(identity)
                     yield item
             if page.next_query is not None:  # only the query is used, so a link cannot lead to another host
                 current = {**first, **dict(parse_qsl(page.next_query))}
@@ -97,6 +106,19 @@ class Client:
     def download(self, path: str) -> Iterator[Iterator[bytes]]:
         """Provide a file's content in chunks. The forge may redirect to a storage service."""
         with self._open("GET", self._url(path), may_leave=True) as response:
+            yield response.iter_bytes()
+
+    @contextmanager
+    def download_public(self, path: str) -> Iterator[Iterator[bytes]]:
+        """Provide a text file from the forge's web pages, which accept no token."""
+        self._limits.admit(is_write=False)
+        with self._transport.stream("GET", httpx.URL(self._address.root + path), {}) as response:
+            if response.is_server_error:
+                raise self._error(f"GET {path}", response, "")
+            if not (
+                response.is_success and response.headers.get("content-type", "").startswith("text/plain")
+            ):
+                raise ForgeNotFound(f"{path} on {self._address.host} is not public")
             yield response.iter_bytes()
 
     def close(self) -> None:
@@ -150,7 +172,7 @@ class Client:
                 reason = self._reason(response) if status >= 400 else ""
                 if is_api:
                     self._limits.observe(status, response.headers, reason, is_write=is_write)
-                if response.is_success or status == 304:
+                if response.is_success or (status == 304 and headers):
                     yield response
                     return
                 if not response.has_redirect_location:
@@ -167,7 +189,7 @@ class Client:
     def _reason(self, response: httpx.Response) -> str:
         """Return an error response's explanation as one line without the token."""
         parts: list[Any] = []
-        with suppress(ValueError, TypeError):
+        with suppress(ValueError, TypeError, msgspec.DecodeError):
             document = msgspec.json.decode(response.read(), type=dict[str, Any])
             parts = [document.get("message"), *(document.get("errors") or ())]
         texts = (
@@ -182,9 +204,10 @@ class Client:
         if status >= 500 or status == 408:
             return ForgeUnavailable(f"{message}: try again later")
         if status in (404, 410):
-            return ForgeNotFound(
-                f"{message}: check that it exists, that the repository has this feature enabled, and that"
-                f" {token} has access to it"
+            return Missing(
+                f"{message}: check `url` under [forge], that the repository has this feature enabled, and that"
+                f" {token} has access to it",
+                reason,
             )
         if status == 401:
             message += f": {token} is invalid or has expired, so replace it"
@@ -192,10 +215,18 @@ class Client:
             message += f": {token} {_missing_access(response.headers)}"
         return Rejected(message, status, reason)
 
+    def _split(self, path: str, body: bytes, key: str | None) -> list[bytes]:
+        """Return the JSON of each item on a page. Gitea writes some empty lists as `null`."""
+        if key is not None:
+            body = bytes(self._decode(path, body, dict[str, msgspec.Raw]).get(key, b""))
+        return (
+            [] if body.strip() == b"null" else list(map(bytes, self._decode(path, body, list[msgspec.Raw])))
+        )
+
     def _decode(self, path: str, body: bytes, shape: type[T]) -> T:
         try:
             return msgspec.json.decode(body, type=shape)
-        except ValueError as error:
+        except (ValueError, msgspec.DecodeError) as error:
             cause = str(error).replace(self._token.value, "[token]")
         raise ForgeError(
             f"{self._address.host} sent an unexpected response for {path} ({cause}): check `kind` and `url`"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Final, Literal
 
 from msgspec import Struct
 
@@ -45,7 +45,10 @@ class Repository(Item, kw_only=True):
     """A repository."""
 
     full_name: str
+    default_branch: str = ""
+    private: bool = False
     archived: bool = False
+    has_actions: bool = False  # Gitea only
     has_issues: bool = True
     has_pull_requests: bool = True
     permissions: Permissions | None = None
@@ -68,6 +71,10 @@ class Label(Struct):
     name: str = ""
 
 
+class _Named(Struct):
+    full_name: str = ""
+
+
 class Issue(Authored, kw_only=True):
     """An issue, or a pull request in a list of issues."""
 
@@ -78,11 +85,13 @@ class Issue(Authored, kw_only=True):
     updated_at: str
     labels: list[Label | str] | None = None
     pull_request: object = None
+    repository: _Named | None = None
 
     @property
-    def repository(self) -> str:
+    def repository_name(self) -> str:
         """The OWNER/NAME of the issue's repository."""
-        return "/".join(self.html_url.split("/")[-4:-2])
+        named = self.repository.full_name if self.repository else ""
+        return named or "/".join(self.html_url.split("/")[-4:-2])
 
     def converted(self) -> model.Issue:
         """Convert the issue to the model."""
@@ -115,7 +124,7 @@ class Comment(Authored, kw_only=True):
         return model.Comment(self.id, self.author, self.body or "", self.created_at, self.path, line or None)
 
 
-_VERDICTS: dict[str, Literal["approved", "changes_requested", "commented"]] = {
+_VERDICTS: Final[dict[str, Literal["approved", "changes_requested", "commented"]]] = {
     "APPROVED": "approved",
     "CHANGES_REQUESTED": "changes_requested",
     "REQUEST_CHANGES": "changes_requested",

@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, suppress
 from typing import Final
-from urllib.parse import quote
+from urllib.parse import quote, urljoin
+
+from msgspec.structs import replace
 
 from tessera.swarm.config import Strategy
 from tessera.swarm.forges import documents
-from tessera.swarm.forges.client import Rejected
-from tessera.swarm.forges.model import Check, ForgeNotFound, MergeRefused, PullRequest, Review
+from tessera.swarm.forges.client import Missing, Rejected
+from tessera.swarm.forges.gitea_access import Access
+from tessera.swarm.forges.model import Check, Comment, MergeRefused, PullRequest, Review
 from tessera.swarm.forges.rest import RestForge, first_match, latest_statuses
 
 MERGE_WAITS_SECONDS: Final = (0.25, 0.5, 1.0, 2.0)  # for Gitea's background check for conflicts
 _OPEN_ISSUES: Final = {"state": "open", "type": "issues"}
+_JOB_PAGE: Final = re.compile(r"/actions/runs/(\d+)/jobs/\d+$")
 
 
-class _Owned(documents.Repository, kw_only=True):
-    owner: documents.User
+class _Linked(documents.Item, kw_only=True):
+    """A run or a job of Gitea Actions."""
+
+    html_url: str = ""
 
 
 class Gitea(RestForge):
@@ -30,31 +39,31 @@ class Gitea(RestForge):
         self._client.write("PATCH", f"{self._path}/issues/{number}", {"state": "closed"})
 
     def find_pull_request(self, branch: str, into: str) -> PullRequest | None:
-        """Return the newest pull request from a branch."""
-        pulls = self._client.items(f"{self._path}/pulls", documents.PullRequest, {"state": "all"})
-        return first_match(pulls, branch, into)
+        """Return a branch's open pull request, or else its newest one."""
+        path = f"{self._path}/pulls"
+        try:  # this finds the oldest one, but the list has no filter and is slow
+            oldest = self._client.get(f"{path}/{quote(into, safe='')}/{quote(branch)}", documents.PullRequest)
+            if oldest.state == "open" and (found := first_match([oldest], branch, into)):
+                return found
+        except Missing as error:
+            if error.reason:  # a server without this route gives none
+                return None
+        return first_match(self._client.items(path, documents.PullRequest, {"state": "all"}), branch, into)
 
     def checks(self, commit: str) -> list[Check]:
         """Return a commit's statuses, which include the jobs of Gitea Actions."""
         path = f"{self._path}/commits/{commit}/statuses"
-        return latest_statuses(self._client.items(path, documents.Status, {"sort": "highestindex"}))
+        checks = latest_statuses(self._client.items(path, documents.Status, {"sort": "highestindex"}))
+        return [self._with_job(check, commit) for check in checks]
 
     def reviews(self, number: int) -> list[Review]:
         """Return a pull request's reviews with their line comments."""
         path = f"{self._path}/pulls/{number}/reviews"
-        reviews = []
-        for review in self._client.items(path, documents.Review):
-            if review.is_valid:
-                found = (
-                    self._client.get(f"{path}/{review.id}/comments", list[documents.Comment])
-                    if review.comments_count
-                    else []
-                )
-                comments = [
-                    comment.converted(comment.position or comment.original_position) for comment in found
-                ]
-                reviews.append(review.converted(comments))
-        return reviews
+        return [
+            review.converted(self._line_comments(f"{path}/{review.id}") if review.comments_count else [])
+            for review in self._client.items(path, documents.Review)
+            if review.is_valid
+        ]
 
     def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
         """Merge a pull request if its branch is still at `head`."""
@@ -82,16 +91,52 @@ class Gitea(RestForge):
             self._runtime.sleep(waits.pop(0))
 
     def _may_push(self, login: str) -> bool:
-        path = f"{self._path}/collaborators/{quote(login, safe='')}/permission"
-        try:
-            return self._client.get(path, documents.Permission).may_push
-        except ForgeNotFound:
-            return False
-        except Rejected as error:
-            if error.status != 403:
-                raise
-        owner = self._client.get(self._path, _Owned).owner.login.lower()
-        assignees = {
-            user.login.lower() for user in self._client.get(f"{self._path}/assignees", list[documents.User])
-        }
-        return owner in assignees and login.lower() in assignees
+        return Access(self._client, self._path).may_push(login)
+
+    def _check_features(self, repository: documents.Repository) -> Iterator[str]:
+        if not Access(self._client, self._path).is_complete():
+            yield (
+                f"{self._settings.address.host} may not reveal everyone who can push to {self.repository}:"
+                " if a colleague's issues or comments are ignored, add the account to `trusted` under [forge]"
+            )
+        if self._settings.pull_requests and repository.private and repository.has_actions:
+            try:
+                next(self._client.items(f"{self._path}/actions/runs", _Linked, key="workflow_runs"), None)
+            except (Missing, Rejected):
+                yield (
+                    f"{self.login()} may not list the Actions runs of {self.repository}, so agents may get no"
+                    " logs of failed jobs: use the token of the repository's owner"
+                )
+
+    def _open_log(self, check: Check) -> AbstractContextManager[Iterator[bytes]] | None:
+        if check.job_id is None and (page := self._job_page(check)):  # works if the repository is public
+            return self._client.download_public(f"/{self._repository().full_name}{page[0]}/logs")
+        return super()._open_log(check)
+
+    def _line_comments(self, review_path: str) -> list[Comment]:
+        found = self._client.get(f"{review_path}/comments", list[documents.Comment])
+        return [comment.converted(comment.position or comment.original_position) for comment in found]
+
+    def _with_job(self, check: Check, commit: str) -> Check:
+        """Make the link of an Actions job absolute. If the job has failed, look up its id."""
+        if (page := self._job_page(check)) is None:
+            return check
+        check = replace(check, url=urljoin(self._settings.address.root, check.url))
+        if check.state != "failed":
+            return check
+        # The link has the run's number. That can equal its id, and Gitea 1.25 lists runs only for the owner.
+        run_id, path = int(page[1]), f"{self._path}/actions/runs"
+        with suppress(Missing, Rejected):
+            runs = self._client.items(path, _Linked, {"head_sha": commit}, key="workflow_runs")
+            run_id = next((run.id for run in runs if run.html_url.endswith(f"/runs/{page[1]}")), run_id)
+        with suppress(Missing, Rejected):
+            jobs = self._client.items(f"{path}/{run_id}/jobs", _Linked, key="jobs")
+            return replace(
+                check, job_id=next((job.id for job in jobs if job.html_url.endswith(page[0])), None)
+            )
+        return check
+
+    def _job_page(self, check: Check) -> re.Match[str] | None:
+        """Match a link to a job on this server. An external service may have links of the same form."""
+        is_own = check.url.startswith(("/", f"{self._settings.address.root}/"))
+        return _JOB_PAGE.search(check.url) if is_own else None

@@ -103,6 +103,15 @@ class GitHub(RestForge):
                 raise MergeRefused(error.reason or str(error), is_behind=is_behind) from None
             raise
 
+    def _check_features(self, repository: documents.Repository) -> list[str]:
+        if self._settings.pull_requests:
+            try:
+                self.checks(quote(repository.default_branch))
+            except Rejected as error:
+                if error.status == 403:  # other codes mean that the repository is empty
+                    raise
+        return []
+
     def _may_push(self, login: str) -> bool:
         path = f"{self._path}/collaborators/{quote(login, safe='')}/permission"
         try:

@@ -7,11 +7,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from tessera.core.terminal_text import strip_escapes
+
 LINE_BYTES_MAX: Final = 2_000
 _TIMESTAMP: Final = re.compile(r"^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?")
-_ESCAPE: Final = re.compile(
-    r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[(@-_]B?)|[\0-\b\v-\x1f\x7f]"
-)
+_CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
 # What the runners of GitHub and Gitea print when a step fails, and when they begin to clean up.
 _STEP_FAILED: Final = re.compile(r"##\[error\]|\s*❌\s+Failure - |exitcode '\d+': failure")
 _CLEAN_UP: Final = re.compile(r"Post job cleanup\.|Cleaning up orphan processes|\s*⭐\s+Run Post ")
@@ -25,23 +25,19 @@ def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
     """
     recent: deque[str] = deque()
     chars = 0
-    failure: str | None = None
-    before_clean_up: str | None = None
-    has_failed = False  # in the previous line
+    failure: list[str] = []
+    before_clean_up: list[str] = []
+    has_failed = False  # before the clean-up, whose own errors are only consequences
     for line in _lines(chunks):
-        is_failure = bool(_STEP_FAILED.match(line))
-        if has_failed and not is_failure and (failure is None or before_clean_up is None):
-            failure = "\n".join(recent)
-        has_failed = is_failure
-        if before_clean_up is None and _CLEAN_UP.match(line):
-            before_clean_up = "\n".join(recent)
+        if not before_clean_up and _CLEAN_UP.match(line):
+            before_clean_up, has_failed = list(recent), bool(failure)
         recent.append(line)
         chars += len(line) + 1
-        while recent and chars - len(recent[0]) > chars_max:
+        while recent and chars - len(recent[0]) - 1 > chars_max:
             chars -= len(recent.popleft()) + 1
-    if has_failed and (failure is None or before_clean_up is None):
-        failure = "\n".join(recent)
-    text = failure or before_clean_up or "\n".join(recent)
+        if not has_failed and _STEP_FAILED.match(line):
+            failure = list(recent)
+    text = "\n".join(failure or before_clean_up or recent)
     return text[max(0, len(text) - chars_max) :]
 
 
@@ -57,6 +53,5 @@ def _lines(chunks: Iterable[bytes]) -> Iterator[str]:
 
 def _cleaned(line: bytes) -> str:
     text = _TIMESTAMP.sub("", line[:LINE_BYTES_MAX].decode(errors="replace")).rstrip()
-    return _GROUP.sub(
-        "", _ESCAPE.sub("", text.rpartition("\r")[2])
-    ).rstrip()  # progress bars overwrite a line
+    text = strip_escapes(text.rpartition("\r")[2])  # a progress bar overwrites its line
+    return _GROUP.sub("", _CONTROLS.sub("", text)).rstrip()

@@ -176,7 +176,7 @@ class Forge(Protocol):
         """Return the CI jobs of a commit."""
 
     def log_end(self, check: Check, chars_max: int) -> str:
-        """Return the end of a job's log, or an empty string if the forge does not have the log."""
+        """Return the end of a job's log, or why it is not readable. It is empty if the forge has none."""
 
     def reviews(self, number: int) -> list[Review]:
         """Return a pull request's reviews, oldest first."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager
 from typing import Final
 
 from tessera.core.limits import SECOND_US
@@ -24,6 +26,7 @@ from tessera.swarm.forges.model import (
 )
 
 TRUST_US: Final = 300 * SECOND_US  # how long it takes for a change of an account's access to be noticed
+LOG_TRIES: Final = 4
 TITLE_CHARS_MAX: Final = 255
 BODY_CHARS_MAX: Final = 65_000
 
@@ -34,11 +37,12 @@ class RestForge(ABC):
     _ISSUE_FILTER: Query
     _DEPENDENCIES: str
 
-    def __init__(self, client: Client, repository: str, settings: config.Forge, runtime: Runtime) -> None:
-        self.repository = repository
+    def __init__(self, client: Client, settings: config.Forge, runtime: Runtime) -> None:
+        self.repository = settings.address.repository
         self._client, self._settings, self._runtime = client, settings, runtime
-        self._path = f"/repos/{repository}"
+        self._path = f"/repos/{self.repository}"
         self._login: str | None = None
+        self._log_failures: Counter[Check] = Counter()
         self._trust: dict[str, bool] = {}
         self._trust_until_us = 0
 
@@ -49,6 +53,10 @@ class RestForge(ABC):
     @abstractmethod
     def _may_push(self, login: str) -> bool:
         """Return True only if the forge confirms that an account has write access."""
+
+    @abstractmethod
+    def _check_features(self, repository: documents.Repository) -> Iterable[str]:
+        """Check the access that is specific to this kind of forge. Return warnings."""
 
     def check_access(self) -> list[str]:
         """Check that the token and the repository allow what the settings need. Return warnings."""
@@ -65,9 +73,10 @@ class RestForge(ABC):
             next(self._client.items(f"{self._path}/issues", documents.Issue, self._ISSUE_FILTER), None)
         if self._settings.pull_requests:
             next(self._client.items(f"{self._path}/pulls", documents.PullRequest), None)
+        warnings = list(self._check_features(repository))
         if repository.full_name.lower() != self.repository.lower():
-            return [f"{self.repository} has been renamed to {repository.full_name}"]
-        return []
+            warnings.append(f"{self.repository} has been renamed to {repository.full_name}")
+        return warnings
 
     def login(self) -> str:
         """Return the name of the token's account."""
@@ -100,8 +109,8 @@ class RestForge(ABC):
     def issue(self, number: int) -> Issue:
         """Return an issue. One that has moved to another repository is not found."""
         issue = self._client.get(f"{self._path}/issues/{number}", documents.Issue)
-        if self._configured_name(issue.repository) != self.repository:
-            raise ForgeNotFound(f"issue {number} of {self.repository} has moved to {issue.repository}")
+        if self._configured_name(issue.repository_name) != self.repository:
+            raise ForgeNotFound(f"issue {number} of {self.repository} has moved to {issue.repository_name}")
         return issue.converted()
 
     def blocked_by(self, number: int) -> list[IssueLink]:
@@ -112,7 +121,7 @@ class RestForge(ABC):
         except ForgeNotFound:  # dependencies are disabled, or the server predates them
             return []
         return [
-            IssueLink(self._configured_name(issue.repository), issue.number, issue.state == "open")
+            IssueLink(self._configured_name(issue.repository_name), issue.number, issue.state == "open")
             for issue in issues
         ]
 
@@ -170,20 +179,28 @@ class RestForge(ABC):
         self._client.write("PATCH", f"{self._path}/pulls/{number}", {"state": "open"})
 
     def log_end(self, check: Check, chars_max: int) -> str:
-        """Return the end of a job's log, or an empty string if it has expired or is not readable."""
-        if check.job_id is None:
-            return ""
+        """Return the end of a job's log, or why it cannot be read. An expired log is empty."""
         try:
-            with self._client.download(f"{self._path}/actions/jobs/{check.job_id}/logs") as chunks:
+            if (log := self._open_log(check)) is None:
+                return ""
+            with log as chunks:
                 return logs.end_of(chunks, chars_max)
-        except ForgeUnavailable:
-            raise
-        except ForgeError:
+        except ForgeNotFound:
             return ""
+        except ForgeError as error:
+            if isinstance(error, ForgeUnavailable):  # a firewall may block the log's host permanently
+                self._log_failures[check] += 1
+                if self._log_failures[check] < LOG_TRIES:
+                    raise
+            return f"[The log is not available: {error}]"[:chars_max]
 
     def close(self) -> None:
         """Close the connections."""
         self._client.close()
+
+    def _open_log(self, check: Check) -> AbstractContextManager[Iterator[bytes]] | None:
+        path = f"{self._path}/actions/jobs/{check.job_id}/logs"
+        return None if check.job_id is None else self._client.download(path)
 
     def _repository(self) -> documents.Repository:
         return self._client.get(self._path, documents.Repository)

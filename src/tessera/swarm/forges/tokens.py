@@ -1,11 +1,25 @@
-"""Find the token for a forge."""
+"""Find the token for a forge, and keep it out of other processes' environments.
+
+Why: docs/decisions/swarm.md#the-forge-client
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
+from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
+from tessera.swarm.forges import logins
+from tessera.swarm.forges.address import Address
+from tessera.swarm.forges.variables import USUAL, for_host
+
+HELPER_SECONDS: Final = 20.0  # for `gh` or a credential helper, which may wait for a locked keyring
+TOKEN_CHARS_MIN: Final = 16  # a shorter value is a placeholder, and may occur in other variables by chance
+_NO_PROMPTS: Final = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
 
 
 @dataclass(frozen=True)
@@ -18,24 +32,77 @@ class Token:
 
 def variables(settings: config.Forge) -> tuple[str, ...]:
     """Return the names of the variables that may hold a forge's token. Agents must not see them."""
-    usual = (
-        "GH_TOKEN",
-        "GITHUB_TOKEN",
-        "GH_ENTERPRISE_TOKEN",
-        "GITHUB_ENTERPRISE_TOKEN",
-        "GITEA_TOKEN",
-        "FORGEJO_TOKEN",
-    )
-    return tuple(dict.fromkeys(filter(None, (settings.token_env, *usual))))
+    return tuple(dict.fromkeys(filter(None, (settings.token_env, *USUAL))))
 
 
-def find(settings: config.Forge, env: Mapping[str, str]) -> Token | None:
-    """Return the token for a forge, or None if there is none."""
-    names = (
-        (settings.token_env,)
-        if settings.token_env
-        else ("GH_ENTERPRISE_TOKEN",)
-        if settings.kind == "github"
-        else ("GITEA_TOKEN", "FORGEJO_TOKEN")
-    )
-    return next((Token(env[name].strip(), name) for name in names if env.get(name)), None)
+def removed(
+    settings: config.Forge | None, env: Mapping[str, str], source: Mapping[str, str]
+) -> dict[str, str]:
+    """Return `env` without a forge's variables, and without any that contain their values in `source`."""
+    names = variables(settings) if settings else ()
+    values = [value for name in names if len(value := source.get(name, "").strip()) >= TOKEN_CHARS_MIN]
+    return {
+        name: text
+        for name, text in env.items()
+        if name not in names and not any(each in text for each in values)
+    }
+
+
+def find(settings: config.Forge, env: Mapping[str, str]) -> Token:
+    """Return the first token for the forge's host. Raise `InvalidRequest` if there is no usable one."""
+    address = settings.address
+    for source, text in _candidates(settings, env):
+        if value := text.strip():
+            if not re.fullmatch(r"[!-~]+", value):
+                raise InvalidRequest(
+                    f"the token from {source} has a space or an invalid character: replace it"
+                )
+            return Token(value, source)
+    names = [*filter(None, [settings.token_env]), *for_host(settings.kind, address, env)]
+    log_in = f"gh auth login --hostname {address.host}" if address.is_github else "tea login add"
+    variable = f"set {names[0]}" if names else "name its variable in `token_env` under [forge]"
+    raise InvalidRequest(f"found no token for {address.host}: {variable}, or run `{log_in}`")
+
+
+def _candidates(settings: config.Forge, env: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield each place with what it holds. A program is run only if the earlier places are empty."""
+    address = settings.address
+    if settings.token_env:
+        yield settings.token_env, env.get(settings.token_env, "")
+    saved = [] if address.is_github else logins.tea_logins(env)
+    own = [login.token for login in saved if _is_root(login.url, address)]
+    foreign = {login.token for login in saved}.difference(own)
+    for name in for_host(settings.kind, address, env):
+        if env.get(name, "").strip() not in foreign:
+            yield name, env.get(name, "")
+    # gh, which can also be a credential helper, would return a variable's value for any host.
+    helper_env = {name: value for name, value in env.items() if name not in USUAL} | _NO_PROMPTS
+    if address.is_github:
+        yield "gh's login", _output(["gh", "auth", "token", "--hostname", address.host], "", helper_env)
+    yield from (("tea's login", token) for token in own)
+    request = f"url={address.root}/{address.repository}.git\n\n"
+    answer = _output(["git", "-c", "credential.interactive=false", "credential", "fill"], request, helper_env)
+    yield from (("git's credential helper", value) for value in re.findall(r"(?m)^password=(.*)", answer))
+
+
+def _is_root(url: str, address: Address) -> bool:
+    try:
+        return Address.parse("gitea", f"{url}/{address.repository}") == address
+    except ValueError:
+        return False
+
+
+def _output(argv: Sequence[str], stdin: str, env: Mapping[str, str]) -> str:
+    """Return a program's output, or an empty string if it is missing or fails. It has no terminal."""
+    try:
+        return subprocess.run(  # noqa: S603
+            argv,
+            input=stdin.encode(),
+            env=env,
+            capture_output=True,
+            timeout=HELPER_SECONDS,
+            start_new_session=True,
+            check=True,
+        ).stdout.decode(errors="replace")
+    except (OSError, subprocess.SubprocessError):
+        return ""

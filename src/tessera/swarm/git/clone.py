@@ -24,6 +24,7 @@ from tessera.swarm.git.settings import Setting
 
 EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an earlier release's worktree
 _INHERITED_CONFIG: Final = "inherited.config"
+_PUBLIC_CONFIG: Final = "public.config"  # the inherited settings without credentials
 _OWN_CONFIG: Final = "tessera.config"  # overrides the inherited settings for Tessera's commands
 _FORMAT: Final = re.compile(
     r"core\.(repositoryformatversion|filemode|ignorecase|symlinks|precomposeunicode)|extensions\.objectformat"
@@ -45,17 +46,19 @@ class Clone:
     Attributes:
         user_settings: All git settings that applied in the checkout at the last refresh.
         format_settings: The settings that describe the repository's format and its file system.
-        inherited_config: A config file with the user's settings that git would not find by itself.
+        inherited_config: A config file with the user's settings that an agent's git would not find by itself.
         lfs_store: The user's Git LFS directory.
     """
 
-    def __init__(self, checkout: Checkout, say: Callable[[str], object]) -> None:
-        """Open the clone, creating it if necessary."""
+    def __init__(
+        self, checkout: Checkout, say: Callable[[str], object], *, hides_credentials: bool = False
+    ) -> None:
+        """Open the clone, creating it if necessary. With `hides_credentials`, agents inherit none."""
         self._checkout = checkout
         self.state = state_directory.ensure(checkout)
         self.git_dir = self.state / "git"
         self.git = Git(self.git_dir, None, checkout.git.env, self.remove_stale_locks)
-        self.inherited_config = self.git_dir / _INHERITED_CONFIG
+        self.inherited_config = self.git_dir / (_PUBLIC_CONFIG if hides_credentials else _INHERITED_CONFIG)
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():
                 say(f"agents work in a private clone of this repository, in {self.state}")
@@ -172,8 +175,11 @@ class Clone:
         # What remains are the repository's own settings, and those from conditional includes such as
         # `includeIf "gitdir:~/company/"`.
         shared = {origin for scope, origin, _ in present if scope in ("system", "global")}
-        inherited = (entry for origin, entry in users if origin not in shared)
-        replace_file(self.inherited_config, settings.formatted(inherited))
+        inherited = [entry for origin, entry in users if origin not in shared]
+        replace_file(self.git_dir / _INHERITED_CONFIG, settings.formatted(inherited))
+        replace_file(
+            self.git_dir / _PUBLIC_CONFIG, settings.formatted(settings.without_credentials(inherited))
+        )
         lfs_directory = self.git_dir / "lfs-settings"
         replace_file(lfs_directory / ".lfsconfig", content_of(checkout.root / ".lfsconfig"))
         own = [

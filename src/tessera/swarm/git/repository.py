@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.config import Forge, Landing, uses_pull_requests
+from tessera.swarm.config import Forge, Landing, forge_of, uses_pull_requests
+from tessera.swarm.forges import tokens
 from tessera.swarm.git import legacy_worktrees
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout
@@ -29,16 +31,18 @@ class Repository:
     ) -> None:
         """Open the checkout that contains `directory`, and create its private clone if necessary.
 
-        `say` receives messages for the user. Raise `InvalidRequest` if the checkout is unusable.
+        `say` receives messages for the user. Agents get no credentials of `forge`, or else of the forge in
+        the checkout's `swarm.toml`. Raise `InvalidRequest` if the checkout is unusable.
         """
         self.landing = landing or Landing()
         self.uses_pull_requests = uses_pull_requests(forge)  # then unpushed commits are never used
         self.checkout = checkout = Checkout(directory)
         self.root = checkout.root
+        self._forge = forge or forge_of(self.root)
         sign = self.landing.sign
         self.signs = checkout.git.is_enabled("commit.gpgSign") if sign is None else sign
         try:
-            self.clone = clone = Clone(checkout, say)
+            self.clone = clone = Clone(checkout, say, hides_credentials=self._forge is not None)
             self.branches = Branches(checkout, clone)
             self.worktrees = Worktrees(checkout, clone, self.branches, say, self.signs)
             legacy_worktrees.adopt(checkout, clone, self.worktrees)
@@ -58,6 +62,10 @@ class Repository:
         """
         self._target = self._target or self.checkout.current_branch()
         return self._target
+
+    def without_tokens(self, env: Mapping[str, str]) -> dict[str, str]:
+        """Return an environment without the forge's token, for a process that an agent controls."""
+        return tokens.removed(self._forge, env, os.environ)
 
     def create_target(self) -> bool:
         """Create the target branch if it is missing, from the remote's branch or else from HEAD.

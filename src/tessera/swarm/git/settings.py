@@ -13,6 +13,8 @@ from typing import Final
 Setting = tuple[str, str]  # a key as `git config --list` prints it, and its value
 
 URL_SECRETS: Final = re.compile(r"(?<=://)[^/\s]*@|(?<=\S)\?[\w-]+=[^\s'\"]*")  # user, password and query
+_HTTP_LOGIN: Final = re.compile(r"(https?://)[^/\s]*@", re.IGNORECASE)
+_CREDENTIALS: Final = re.compile(r"credential\..*|http\.(.*\.)?(extraheader|cookiefile)")
 _URL: Final = re.compile(r"(remote|submodule)\..*\.url|lfs\.url")
 _SAFE_IN_SANDBOX: Final = re.compile(
     r"core\.(autocrlf|eol|safecrlf|whitespace|hookspath|commentchar|abbrev|quotepath)"
@@ -44,6 +46,13 @@ def for_sandbox(settings: Iterable[Setting]) -> Iterator[Setting]:
         elif _SAFE_IN_SANDBOX.fullmatch(key):
             yield key, value
     yield from (("commit.gpgSign", "false"), ("tag.gpgSign", "false"))
+
+
+def without_credentials(settings: Iterable[Setting]) -> Iterator[Setting]:
+    """Yield the settings without the logins in HTTP URLs, and without helpers, headers and cookies."""
+    for key, value in settings:
+        if not _CREDENTIALS.fullmatch(key):
+            yield _HTTP_LOGIN.sub(r"\1", key), _HTTP_LOGIN.sub(r"\1", value)
 
 
 def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) -> Iterator[Setting]:

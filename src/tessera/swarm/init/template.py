@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 import re
+import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 
-from tessera.swarm.config import DEFAULT_QUEUE
+from tessera.swarm.config import DEFAULT_QUEUE, Forge
 from tessera.swarm.init.detection import Detected
+from tessera.swarm.init.forge import is_unencrypted
 from tessera.swarm.init.sandbox import SandboxPlan
 
 _WIDTH: Final = 100
@@ -23,6 +25,11 @@ _HEADER: Final = """\
 _ALLOW: Final = "# Needs no approval, in addition to reading and editing the worktree."
 _COMMITS: Final = ("git add", "git commit")
 _CACHE: Final = "downloads"
+_REVIEW: Final = """\
+# [review]                  # who must approve a branch before it lands
+# person = true
+# program = "codex"         # a reviewer agent
+"""
 _BUDGET: Final = f"""\
 [budgets.{DEFAULT_QUEUE}]
 # day_usd = 50.0            # ask before spending more in one day
@@ -39,9 +46,11 @@ class Choices(Struct, frozen=True):
     check: str | None = None
     into: str | None = None
     push: str | None = None
+    pull_requests: bool = False
+    issues: str | None = None  # a label
 
 
-def render(choices: Choices, detected: Detected, sandbox: SandboxPlan) -> str:
+def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Forge | None = None) -> str:
     """Return the contents of `swarm.toml`."""
     allow = None if sandbox.backend else _allow_rules(choices.check or detected.check, detected.test_commands)
     agents = [
@@ -57,7 +66,8 @@ def render(choices: Choices, detected: Detected, sandbox: SandboxPlan) -> str:
         for program, model in choices.programs.items()
     ]
     workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.backend else "")
-    return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, _landing(choices, detected), _BUDGET])
+    landing = [_landing(choices, detected), _REVIEW, *([_forge(choices, forge)] if forge else [])]
+    return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, *landing, _BUDGET])
 
 
 def _sandbox(plan: SandboxPlan) -> str:
@@ -122,6 +132,29 @@ def _landing(choices: Choices, detected: Detected) -> str:
         _setting("max_file_mb", 10, "reject larger files"),
         _setting("push", choices.push, "follow this remote and push each landing", example=detected.remote),
     )
+
+
+def _forge(choices: Choices, forge: Forge) -> str:
+    connection = _section(
+        _with_comment("[forge]", "the token would be sent unencrypted" if is_unencrypted(forge) else ""),
+        _setting("kind", forge.kind),
+        _setting("url", forge.url),
+        _setting("token_env", None, "default: the usual variables and logins", example="FORGE_TOKEN"),
+    )
+    pull_requests = _section(
+        _with_comment("[forge.pull_requests]", "land through pull requests; needs `push` above"),
+        _setting("merge", False, "true merges as soon as the branch's rules allow it"),
+    )
+    issues = _section(
+        _with_comment("[forge.issues]", "open issues with this label become tasks"),
+        _setting("label", choices.issues or "tessera"),
+    )
+    sections = (
+        (connection, not is_unencrypted(forge)),
+        (pull_requests, choices.pull_requests),
+        (issues, choices.issues is not None),
+    )
+    return "\n".join(text if is_enabled else textwrap.indent(text, "# ") for text, is_enabled in sections)
 
 
 def _allow_rules(check: str | None, test_commands: Sequence[str]) -> list[str]:

@@ -82,7 +82,7 @@ def program_access(
 
 def user_environment(workspaces: Workspaces) -> dict[str, str]:
     """Return this process's environment with the variables of `[workspace]`, which can configure programs."""
-    environ = dict(os.environ)
+    environ = workspaces.repository.without_tokens(os.environ)
     for name, value in workspaces.settings.env.items():
         environ[name] = environment.expand(value, environ)
     return environ

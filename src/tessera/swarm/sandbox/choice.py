@@ -22,6 +22,10 @@ NOTICE: Final = (
     " or one with `enabled = false` to confirm this"
 )
 TURNED_OFF: Final = "no sandbox is enforced (`enabled = false`): agents run with all of your permissions"
+TOKEN_EXPOSED: Final = (
+    "warning: without a sandbox, an agent can find the forge's token in your files, such as gh's login, or in"
+    " other processes: set `enabled = true` under [sandbox]"
+)
 STAYS_ON: Final = (
     "the sandbox stays on, with the settings that this repository last used."
     " To turn it off, set `enabled = false` under [sandbox], or pass --no-sandbox to `work` or `land`"

@@ -56,7 +56,8 @@ class SandboxLauncher(Launcher):
         backend = self.sandbox.backend
         complete = {"TMPDIR": str(backend.temporary_directory(allowed)), **complete}
         complete[home.PATH_COPY] = complete.get("PATH", "")
-        return backend.confine(allowed, [program, *arguments], complete)
+        confined = backend.confine(allowed, [program, *arguments], complete)
+        return Command(confined.argv, self.without_tokens(confined.env))  # a wrapper gets the worker's
 
     def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
         """Start a process, and protect Tessera's git from it while it runs."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from tessera.core.errors import InvalidRequest
@@ -31,6 +31,15 @@ def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
                 program(name, say)
         elif _PLAIN_NAME.fullmatch(name := block.runs.split()[0]) and not _is_shell_command(name):
             raise InvalidRequest(f"{FILE}: command: {name} is not installed, or not in the PATH")
+
+
+def require_forge(swarm: Swarm, env: Mapping[str, str], say: Callable[[str], object]) -> None:
+    """Raise `InvalidRequest` if a forge is used, and its token is missing or lacks access."""
+    if swarm.forge is not None and swarm.forge.is_polled:
+        from tessera.swarm.forges import connect
+
+        for message in connect.check(swarm.forge, env):
+            say(message)
 
 
 def require_agents_for(tasks: Sequence[PlannedTask], swarm: Swarm) -> None:

@@ -72,11 +72,16 @@ class Launcher:
         """Return the complete environment for a command. The variables in `extra` override all others."""
         path, settings = self.worktree.path, self._settings
         inherited = environment.inherited(self._repository.root, path, has_setup=settings.setup is not None)
+        inherited = self.without_tokens(inherited)
         env = self._inherit(inherited) | strays.marks(path) | ports.environment(self.worktree)
         env |= caches.environment(self._repository.clone.state, settings.caches)
         for name, value in settings.env.items():
             env[name] = environment.expand(value, {**inherited, **env, **extra})
-        return {**env, **extra}
+        return self.without_tokens({**env, **extra})
+
+    def without_tokens(self, env: Mapping[str, str]) -> dict[str, str]:
+        """Return an environment without the forge's token. No setting can pass that to a command."""
+        return self._repository.without_tokens(env)
 
     def command(self, argv: Sequence[str], env: Mapping[str, str] = NO_VARIABLES) -> Command:
         """Return what to execute in the worktree in order to run `argv` with the additional variables."""

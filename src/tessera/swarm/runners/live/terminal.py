@@ -80,7 +80,7 @@ class Terminal:
             InvalidRequest: tmux does not work.
             OSError: The launcher cannot run the program.
         """
-        server = self._start_server()
+        server = self._start_server(launcher.without_tokens(os.environ))
         own = {"TERM": self._tmux("show-options", "-gv", "default-terminal"), "TERM_PROGRAM": "tmux"}
         if self._hidden is None:
             own |= {"TMUX": f"{self.socket},{server.pid},0", "TMUX_PANE": "%0"}
@@ -98,13 +98,13 @@ class Terminal:
         self.pid = int(pid)
         self._start_time = started(self.pid)
 
-    def _start_server(self) -> ChildProcess:
+    def _start_server(self, env: Mapping[str, str]) -> ChildProcess:
         config = self._directory / "tmux.conf"
         config.write_text(_CONFIG)
         self.socket.unlink(missing_ok=True)
         self._server = server = ChildProcess(
             ["tmux", "-u", "-D", "-S", str(self.socket), "-f", str(config)],
-            env={name: value for name, value in os.environ.items() if name not in TMUX_VARIABLES},
+            env={name: value for name, value in env.items() if name not in TMUX_VARIABLES},
             stdout=subprocess.DEVNULL,
         )
         while not server.has_exited() and not self._tmux("show-options", "-s", "escape-time"):

@@ -1,0 +1,91 @@
+"""Find out who may push to a repository on Gitea, which tells that only to the repository's administrators.
+
+Other accounts can read the list of possible assignees. It has everyone with write access, but also the
+members of teams that may only read. An account is trusted only if the visible facts prove its access.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from tessera.swarm.forges.client import Client, Missing, Rejected
+from tessera.swarm.forges.documents import Item, Permission, User
+
+
+class _Repository(Struct):
+    owner: User
+
+
+class _Team(Item, kw_only=True):
+    permission: str = ""
+    units_map: dict[str, str] | None = None
+
+    @property
+    def may_push(self) -> bool:
+        is_admin = self.permission in ("admin", "owner")
+        return is_admin or Permission((self.units_map or {}).get("repo.code", "")).may_push
+
+
+class _Membership(Struct):
+    is_owner: bool = False
+
+
+class Access:
+    """Answers questions about the repository at an API path."""
+
+    def __init__(self, client: Client, path: str) -> None:
+        self._client, self._path = client, path
+
+    def may_push(self, login: str) -> bool:
+        """Return True if an account certainly has write access."""
+        name = quote(login, safe="")
+        with _unless_hidden():  # this reports only `read` for a team that has permissions per section
+            if self._client.get(f"{self._path}/collaborators/{name}/permission", Permission).may_push:
+                return True
+        assignees = self._client.get(f"{self._path}/assignees", list[User])
+        if login.lower() not in (user.login.lower() for user in assignees):
+            return False
+        teams = self._teams()
+        if teams is not None and all(team.may_push for team in teams):
+            return True
+        with _unless_hidden():
+            owner = self._client.get(self._path, _Repository).owner.login
+            if self._client.get(f"/users/{name}/orgs/{owner}/permissions", _Membership).is_owner:
+                return True
+        for team in teams or ():
+            with _unless_hidden():  # only a team's members and the organization's owners may ask
+                if team.may_push and self._client.get(f"/teams/{team.id}/members/{name}", User):
+                    return True
+        return False
+
+    def is_complete(self) -> bool:
+        """Return True if `may_push` certainly recognizes everyone who has write access."""
+        teams = self._teams()
+        return teams is not None and all(team.may_push for team in teams)
+
+    def _teams(self) -> list[_Team] | None:
+        """Return the teams that have access, or None if they are hidden."""
+        with _unless_hidden():
+            try:
+                return self._client.get(f"{self._path}/teams", list[_Team])
+            except Rejected as error:
+                if error.status != 405:
+                    raise
+                return []  # the owner is a person
+        return None
+
+
+@contextmanager
+def _unless_hidden() -> Iterator[None]:
+    """Leave the block if the token may not ask."""
+    try:
+        yield
+    except Missing:
+        pass
+    except Rejected as error:
+        if error.status != 403:
+            raise

@@ -1,0 +1,43 @@
+"""The environment variables that hold forges' tokens, and the hosts to which those belong."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+from urllib.parse import urlsplit
+
+from tessera.swarm.forges.address import GITHUB, Address
+
+_GITHUB_CLOUD: Final = ("GH_TOKEN", "GITHUB_TOKEN")
+_GITHUB_SERVER: Final = ("GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN")
+_GITEA: Final = ("GITEA_TOKEN", "GITEA_SERVER_TOKEN")
+_FORGEJO: Final = ("FORGEJO_TOKEN",)
+USUAL: Final = (*_GITHUB_CLOUD, *_GITHUB_SERVER, *_GITEA, *_FORGEJO)
+
+
+def for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
+    """Return the variables that may hold a token for a host, without those that `env` assigns to another."""
+    gh_host = _host(env, "GH_HOST")
+    is_cloud = gh_host == GITHUB or gh_host.endswith(".ghe.com")
+    cloud_host = _host(env, "GITHUB_SERVER_URL") or (gh_host if is_cloud else GITHUB)
+    if kind == "github":
+        server_host = None if address.is_github_cloud else gh_host if not is_cloud else ""
+        owners = {_GITHUB_SERVER: server_host, _GITHUB_CLOUD: cloud_host}
+    else:
+        gitea, forgejo = (
+            _host(env, "GITEA_SERVER_URL", "GITEA_INSTANCE_URL"),
+            _host(env, "FORGEJO_SERVER_URL"),
+        )
+        owners = (
+            {_FORGEJO: forgejo, _GITEA: gitea} if kind == "forgejo" else {_GITEA: gitea, _FORGEJO: forgejo}
+        )
+    return [name for names, host in owners.items() if host in ("", address.host) for name in names]
+
+
+def _host(env: Mapping[str, str], *names: str) -> str:
+    """Return the host that the first of these variables names, or "" if none is set."""
+    value = next(filter(None, map(env.get, names)), "").strip().lower()
+    try:
+        return (urlsplit(value).netloc if "://" in value else value).removesuffix(":443")
+    except ValueError:
+        return value
