@@ -50,7 +50,9 @@ class _Handler(BaseHTTPRequestHandler):
     server: Server
 
     def _serve(self) -> None:
-        url = f"http://{self.headers['Host']}{self.path}"
+        url = (
+            self.path if "://" in self.path[:8] else f"http://{self.headers['Host']}{self.path}"
+        )  # as a proxy
         headers = [pair for pair in self.headers.items() if pair[0].lower() != "transfer-encoding"]
         response = self.server.respond(
             httpx.Request(self.command, url, headers=headers, content=self._body())

@@ -71,7 +71,7 @@ class Client:
         """Yield the items of all pages, each only once. `key` names the list if a page is an object."""
         first = {**(query or {}), "per_page" if self._address.is_github else "limit": PAGE_ITEMS}
         current: Query = first
-        seen: set[int | bytes] = set()
+        seen: set[int] = set()
         for number in range(1, PAGES_MAX + 1):
             url = self._url(path, current)
             page = self._page(url)
@@ -81,9 +81,8 @@ class Client:
             count_before = len(seen)
             for raw in raw_items:
                 item = self._decode(path, raw, shape)
-                identity = item.id or raw  # Gitea omits the id of a dependency in a hidden repository
-                if identity not in seen:
-                    seen.add(identity)
+                if item.id not in seen:
+                    seen.add(item.id)
                     yield item
             if page.next_query is not None:  # only the query is used, so a link cannot lead to another host
                 current = {**first, **dict(parse_qsl(page.next_query))}
@@ -205,8 +204,8 @@ class Client:
             return ForgeUnavailable(f"{message}: try again later")
         if status in (404, 410):
             return Missing(
-                f"{message}: check `url` under [forge], that the repository has this feature enabled, and that"
-                f" {token} has access to it",
+                f"{message}: check `url` under [forge], that the repository has this feature enabled, and"
+                f" that {token} has access to it",
                 reason,
             )
         if status == 401:

@@ -31,7 +31,9 @@ class Authored(Item, kw_only=True):
     @property
     def author(self) -> str:
         """The author's login, or `UNKNOWN_AUTHOR` for a deleted account or an imported text."""
-        return self.user.login if self.user and not self.original_author else model.UNKNOWN_AUTHOR
+        if self.user is None or self.original_author or self.user.login.lower() == model.UNKNOWN_AUTHOR:
+            return model.UNKNOWN_AUTHOR
+        return self.user.login
 
 
 class Permissions(Struct):
@@ -71,10 +73,6 @@ class Label(Struct):
     name: str = ""
 
 
-class _Named(Struct):
-    full_name: str = ""
-
-
 class Issue(Authored, kw_only=True):
     """An issue, or a pull request in a list of issues."""
 
@@ -85,13 +83,11 @@ class Issue(Authored, kw_only=True):
     updated_at: str
     labels: list[Label | str] | None = None
     pull_request: object = None
-    repository: _Named | None = None
 
     @property
     def repository_name(self) -> str:
         """The OWNER/NAME of the issue's repository."""
-        named = self.repository.full_name if self.repository else ""
-        return named or "/".join(self.html_url.split("/")[-4:-2])
+        return "/".join(self.html_url.split("/")[-4:-2])
 
     def converted(self) -> model.Issue:
         """Convert the issue to the model."""

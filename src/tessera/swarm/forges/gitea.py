@@ -94,6 +94,13 @@ class Gitea(RestForge):
         return Access(self._client, self._path).may_push(login)
 
     def _check_features(self, repository: documents.Repository) -> Iterator[str]:
+        for kind in ("issues", "pulls") if self._settings.pull_requests else ("issues",):
+            try:  # number 0 never exists, but Gitea first checks the scope, which no other request reveals
+                with suppress(Missing):
+                    self._client.write("PATCH", f"{self._path}/{kind}/0", {})
+            except Rejected as error:
+                if "scope" in error.reason:
+                    raise
         if not Access(self._client, self._path).is_complete():
             yield (
                 f"{self._settings.address.host} may not reveal everyone who can push to {self.repository}:"

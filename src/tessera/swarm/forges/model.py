@@ -60,6 +60,10 @@ class IssueLink(Struct, frozen=True):
     is_open: bool
 
 
+# Gitea reports no state for a dependency that the token may not read, so it blocks until it is removed.
+HIDDEN_ISSUE: Final = IssueLink("hidden/repository", 0, is_open=True)
+
+
 class Comment(Struct, frozen=True):
     """A comment on an issue or a pull request, or on a line of a diff."""
 

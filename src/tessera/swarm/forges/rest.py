@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from typing import Final
 
 from tessera.core.limits import SECOND_US
@@ -14,6 +14,7 @@ from tessera.swarm import config
 from tessera.swarm.forges import documents, logs
 from tessera.swarm.forges.client import Client, Query, Rejected
 from tessera.swarm.forges.model import (
+    HIDDEN_ISSUE,
     UNKNOWN_AUTHOR,
     Check,
     Comment,
@@ -72,7 +73,8 @@ class RestForge(ABC):
         if self._settings.issues:
             next(self._client.items(f"{self._path}/issues", documents.Issue, self._ISSUE_FILTER), None)
         if self._settings.pull_requests:
-            next(self._client.items(f"{self._path}/pulls", documents.PullRequest), None)
+            with suppress(ForgeNotFound):  # Gitea has no such list before the first push
+                next(self._client.items(f"{self._path}/pulls", documents.PullRequest), None)
         warnings = list(self._check_features(repository))
         if repository.full_name.lower() != self.repository.lower():
             warnings.append(f"{self.repository} has been renamed to {repository.full_name}")
@@ -94,7 +96,7 @@ class RestForge(ABC):
             self._trust, self._trust_until_us = {}, now + TRUST_US
         trust = self._trust
         if name not in trust:
-            trust[name] = self._may_push(login)
+            trust[name] = self._may_push(name)
         return trust[name]
 
     def open_issues(self, label: str) -> list[Issue]:
@@ -122,6 +124,8 @@ class RestForge(ABC):
             return []
         return [
             IssueLink(self._configured_name(issue.repository_name), issue.number, issue.state == "open")
+            if issue.number
+            else HIDDEN_ISSUE
             for issue in issues
         ]
 

@@ -20,6 +20,7 @@ def for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
     gh_host = _host(env, "GH_HOST")
     is_cloud = gh_host == GITHUB or gh_host.endswith(".ghe.com")
     cloud_host = _host(env, "GITHUB_SERVER_URL") or (gh_host if is_cloud else GITHUB)
+    owners: dict[tuple[str, ...], str | None]  # "" stands for any host, and None for none
     if kind == "github":
         server_host = None if address.is_github_cloud else gh_host if not is_cloud else ""
         owners = {_GITHUB_SERVER: server_host, _GITHUB_CLOUD: cloud_host}

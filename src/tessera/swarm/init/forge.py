@@ -102,9 +102,9 @@ def _without_alias(remote: _Remote, env: Mapping[str, str]) -> _Remote:
     if remote.is_ssh:
         with suppress(OSError, subprocess.SubprocessError):
             argv = ["ssh", "-G", "--", remote.name]
-            done = subprocess.run(
+            done = subprocess.run(  # noqa: S603
                 argv, env=env, input=b"", capture_output=True, timeout=PROBE_SECONDS, check=True
-            )  # noqa: S603
+            )
             if name := re.search(rb"(?m)^hostname ([\w.:-]+)$", done.stdout):
                 return _over_ssh(name[1].decode().lower(), remote.path)
     return remote

@@ -22,7 +22,7 @@ NOTICE: Final = (
     " or one with `enabled = false` to confirm this"
 )
 TURNED_OFF: Final = "no sandbox is enforced (`enabled = false`): agents run with all of your permissions"
-TOKEN_EXPOSED: Final = (
+FORGE_WARNING: Final = (
     "warning: without a sandbox, an agent can find the forge's token in your files, such as gh's login, or in"
     " other processes: set `enabled = true` under [sandbox]"
 )

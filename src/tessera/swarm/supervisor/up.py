@@ -94,7 +94,7 @@ class RunningSwarm:
         else:
             self._say(choice.NOTICE if self._swarm.sandbox is None else choice.TURNED_OFF)
             if self._swarm.forge is not None and self._swarm.forge.is_polled:
-                self._say(choice.TOKEN_EXPOSED)
+                self._say(choice.FORGE_WARNING)
         self._clean_up_after_all()  # an earlier swarm may have been killed
         if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
             self._say("stopped before any agent started")

@@ -1,0 +1,269 @@
+"""The API client, against a server on loopback that responds as each test tells it to."""
+
+from __future__ import annotations
+
+import logging
+import traceback
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+from httpx import Request, Response
+
+from tessera.swarm import config
+from tessera.swarm.forges import connect, logs
+from tessera.swarm.forges.cache import ENTRY_BYTES, Page, PageCache
+from tessera.swarm.forges.model import Check, Forge, ForgeError, ForgeNotFound, ForgeUnavailable
+from tessera.swarm.forges.rate_limits import WRITE_BURST
+from tessera.testing import World
+from tests.forges.serving import Respond, Server
+
+TOKEN = "the-value-that-must-not-leak"
+ENV = {"FORGE_TOKEN": TOKEN}
+JOB = Check("test", "failed", job_id=7)
+DATE, DATE_SECONDS = "Thu, 01 Jan 2026 00:00:00 GMT", 1_767_225_600  # far from the client's clock
+
+
+class Scripted(Server):
+    """Records requests, and answers them with `script`."""
+
+    def __init__(self) -> None:
+        self.requests: list[Request] = []
+        self.script: Respond = lambda _: Response(200, json=[])
+        super().__init__(lambda request: self.requests.append(request) or self.script(request))
+
+    def settings(self, kind: str = "github", prefix: str = "") -> config.Forge:
+        return config.Forge(kind, f"{self.origin}{prefix}/team/project", "FORGE_TOKEN")
+
+
+@pytest.fixture
+def server() -> Iterator[Scripted]:
+    with closing(Scripted()) as server:
+        yield server
+
+
+@pytest.fixture
+def elsewhere() -> Iterator[Scripted]:
+    with closing(Scripted()) as server:
+        yield server
+
+
+@pytest.fixture
+def forge(server: Scripted, world: World) -> Iterator[Forge]:
+    with closing(connect.open_forge(server.settings(), ENV, world.runtime())) as forge:
+        yield forge
+
+
+def comment(number: int, body: str = "") -> dict[str, object]:
+    return {"id": number, "user": None, "body": body, "created_at": ""}
+
+
+def test_every_page_is_revalidated_and_stays_on_the_host(
+    server: Scripted, elsewhere: Scripted, forge: Forge
+) -> None:
+    comments, statuses = [comment(number) for number in range(1, 101)], []
+
+    def respond(request: Request) -> Response:
+        start = int(request.url.params.get("after", 0))
+        page = comments[start : start + 100]
+        headers = {"etag": f'"{hash(str(page))}"'}
+        statuses.append(304 if request.headers.get("if-none-match") == headers["etag"] else 200)
+        if statuses[-1] == 304:
+            return Response(304)
+        if comments[start + 100 :]:
+            headers["link"] = (
+                f'<{elsewhere.origin}/x?page=9>; rel="last", <{elsewhere.origin}/x?after=100>; rel="next"'
+            )
+        return Response(200, json=page, headers=headers)
+
+    server.script = respond
+    assert {each.author for each in forge.comments(1)} == {"ghost"}
+    comments.append(comment(101))  # this leaves the first page's ETag as it is
+    assert len(forge.comments(1)) == 101
+    comments[100] = comment(101, "edited")
+    assert forge.comments(1)[-1].body == forge.comments(1)[-1].body == "edited"
+    assert statuses == [200, 200, 200, 304, 200, 304, 304]
+    assert not elsewhere.requests
+
+
+def test_gitea_under_a_path_may_shorten_pages_without_linking_them(server: Scripted) -> None:
+    def respond(request: Request) -> Response:
+        assert request.url.path == "/git/api/v1/repos/team/project/issues/1/comments"
+        numbers = [[1, 2], [2, 3], [4]][int(request.url.params.get("page", 1)) - 1]
+        imported = {"user": {"id": 1, "login": "maintainer"}, "original_author": "outsider"}
+        return Response(200, json=[comment(n) | imported for n in numbers], headers={"x-total-count": "4"})
+
+    server.script = respond
+    with closing(connect.open_forge(server.settings("forgejo", "/git"), ENV)) as forge:
+        assert [(each.id, each.author) for each in forge.comments(1)] == [(n, "ghost") for n in (1, 2, 3, 4)]
+
+
+def test_the_cache_drops_the_least_recently_used_page() -> None:
+    cache, page = PageCache(2 * ENTRY_BYTES + 2), Page(b"x", "tag")
+    for url in "abac":
+        cache.put(url, cache.get(url) or page)
+    assert [cache.get(url) for url in "abc"] == [page, None, page]
+
+
+EXHAUSTED = {"x-ratelimit-remaining": "0", "x-ratelimit-reset": str(DATE_SECONDS + 600), "date": DATE}
+
+
+@pytest.mark.parametrize(
+    ("status", "headers", "message", "waits"),
+    [
+        (403, EXHAUSTED, "", [601, 601]),
+        (429, {"retry-after": "3"}, "", [3, 3, 4, 8]),
+        (503, {"retry-after": "Thu, 01 Jan 2026 00:00:20 GMT", "date": DATE}, "", [20]),
+        (403, {}, "You have exceeded a secondary rate limit", [60, 120, 240]),
+        (429, {"retry-after": "soon"}, "", [60, 120]),
+    ],
+)
+def test_no_request_is_sent_during_a_rate_limit(
+    server: Scripted,
+    forge: Forge,
+    world: World,
+    status: int,
+    headers: dict[str, str],
+    message: str,
+    waits: list[int],
+) -> None:
+    server.script = lambda _: Response(status, headers=headers, json={"message": message})
+    for count, seconds in enumerate(waits, start=1):
+        with pytest.raises(ForgeUnavailable, match="rate limit") as refusal:
+            forge.comments(1)
+        assert refusal.value.retry_seconds == seconds
+        world.pass_seconds(seconds - 1)
+        with pytest.raises(ForgeUnavailable) as refusal:
+            forge.delete_comment(1)
+        assert (refusal.value.retry_seconds, len(server.requests)) == (1, count)
+        world.pass_seconds(1)
+    server.script = lambda _: Response(200, json=[], headers=EXHAUSTED)
+    assert forge.comments(1) == []
+    with pytest.raises(ForgeUnavailable):
+        forge.comments(1)
+    assert len(server.requests) == len(waits) + 1
+
+
+def test_writes_to_github_are_spaced_out_and_never_repeated(
+    server: Scripted, forge: Forge, world: World
+) -> None:
+    for _ in range(WRITE_BURST + 3):
+        forge.delete_comment(1)
+    assert world.elapsed_us == 3_000_000
+    server.requests.clear()
+    server.script = lambda _: None
+    with pytest.raises(ForgeUnavailable, match="did not respond"):
+        forge.add_comment(1, "start" + "x" * 70_000 + "end")
+    (sent,) = server.requests
+    assert len(sent.content) < 65_536
+    assert b"start" in sent.content
+    assert b"end" in sent.content
+
+
+@pytest.mark.parametrize(
+    ("status", "headers", "kind", "advice"),
+    [
+        (401, {}, ForgeError, "the token from FORGE_TOKEN is invalid"),
+        (403, {"x-accepted-github-permissions": "issues=read"}, ForgeError, "the permission issues=read"),
+        (403, {"x-accepted-oauth-scopes": "repo"}, ForgeError, "the scope repo"),
+        (403, {"x-github-sso": "required"}, ForgeError, "single sign-on"),
+        (410, {}, ForgeNotFound, "has this feature enabled"),
+        (502, {}, ForgeUnavailable, "try again later"),
+        (200, {}, ForgeError, "check `kind` and `url`"),
+        (301, {"location": "/again"}, ForgeError, "change `url`"),
+    ],
+)
+def test_errors_give_advice_and_omit_the_token(
+    server: Scripted,
+    forge: Forge,
+    caplog: pytest.LogCaptureFixture,
+    status: int,
+    headers: dict[str, str],
+    kind: type[ForgeError],
+    advice: str,
+) -> None:
+    caplog.set_level(logging.DEBUG)
+    server.script = lambda request: Response(
+        status, headers=headers, json={"message": request.headers["authorization"]}
+    )
+    with pytest.raises(kind, match=advice) as failure:
+        forge.comments(1)
+    assert isinstance(failure.value, ForgeUnavailable) == (kind is ForgeUnavailable)
+    assert TOKEN not in "".join(traceback.format_exception(failure.value)) + caplog.text + repr(vars(forge))
+
+
+def test_only_a_log_is_followed_to_another_host(
+    server: Scripted, elsewhere: Scripted, forge: Forge, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    server.script = lambda _: Response(302, headers={"location": f"{elsewhere.origin}/log?signature=1"})
+    elsewhere.script = lambda _: Response(200, text="the end")
+    with pytest.raises(ForgeError, match=f"redirects POST .* to {elsewhere.origin}:"):
+        forge.add_comment(1, "text")
+    assert forge.log_end(JOB, 100) == "the end"
+    (sent,) = elsewhere.requests
+    assert "authorization" not in sent.headers
+    assert "signature" not in caplog.text
+
+    elsewhere.script = lambda _: None
+    for _ in range(3):
+        with pytest.raises(ForgeUnavailable):
+            forge.log_end(JOB, 200)
+    assert forge.log_end(JOB, 200).startswith("[The log is not available: ")
+
+
+def test_requests_use_the_proxy(server: Scripted, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("http_proxy", server.origin)
+    monkeypatch.setenv("no_proxy", "")
+    with closing(
+        connect.open_forge(config.Forge("gitea", "http://forge.invalid/a/b", "FORGE_TOKEN"), ENV)
+    ) as forge:
+        assert forge.comments(1) == []
+    assert server.requests[0].headers["host"] == "forge.invalid"
+
+
+def test_an_unavailable_forge_does_not_prevent_a_start(server: Scripted) -> None:
+    server.script = lambda _: Response(502)
+    (message,) = connect.check(server.settings(), ENV)
+    assert message.startswith("warning: could not check the forge's token")
+
+
+def test_github_reports_the_latest_run_of_each_check(server: Scripted, forge: Forge) -> None:
+    results = [("test", "success"), ("lint", "skipped"), ("build", "timed_out"), ("test", None)]
+    runs = [
+        {"id": number, "name": name, "status": "completed" if result else "queued", "conclusion": result}
+        for number, (name, result) in enumerate(results, start=1)
+    ]
+    server.script = lambda _: Response(200, json={"check_runs": runs[::-1], "statuses": []})
+    states = [(check.name, check.state) for check in forge.checks("abc")]
+    assert states == [("test", "pending"), ("lint", "passed"), ("build", "failed")]
+
+
+@pytest.mark.parametrize(
+    ("ending", "shown"),
+    [
+        (
+            ["##[error]Exit code 1.", "Uploading", "Post job cleanup.", "##[error]No cache"],
+            "\n##[error]Exit code 1.",
+        ),
+        (
+            ["  ❌  Failure - Main make", "⭐ Run Post checkout", "Removing the container"],
+            "\n  ❌  Failure - Main make",
+        ),
+        (["Cleaning up orphan processes"], ""),
+        ([], ""),
+    ],
+)
+def test_a_log_ends_at_the_failure(ending: list[str], shown: str) -> None:
+    lines = [
+        "x" * 5_000,
+        *["passed"] * 50,
+        "##[group]Run make",
+        "10%\r100%",
+        "\x1b[31mé failed\x1b[0m",
+        *ending,
+    ]
+    log = "\r\n".join(f"2026-01-01T00:00:00.0000000Z {line}" for line in lines).encode()
+    end = logs.end_of((log[start : start + 7] for start in range(0, len(log), 7)), 100)
+    assert end.endswith(f"passed\nRun make\n100%\né failed{shown}")
+    assert len(end) == 100

@@ -1,0 +1,115 @@
+"""What only Gitea does: organizations, page sizes, renaming and private logs."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tessera.core.errors import InvalidRequest
+from tessera.swarm import config
+from tessera.swarm.forges import client
+from tessera.swarm.forges.connect import check, open_forge
+from tessera.swarm.forges.model import HIDDEN_ISSUE, IssueLink
+from tessera.testing import World
+from tests.forges.gitea import Gitea, GiteaTeam
+from tests.forges.team import TOKEN_VARIABLE, Team
+from tests.swarm.shell_swarm import long_only
+
+
+@pytest.fixture
+def empty(gitea: Gitea, request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Team]:
+    """A team whose repository does not exist yet. Pushing to Gitea is slow."""
+    team = GiteaTeam(gitea, request.node.name[5:35].strip("_"), tmp_path)
+    with closing(team.http):
+        yield team
+
+
+def test_only_proven_write_access_is_trusted_in_an_organization(empty: Team, world: World) -> None:
+    team = empty
+    team.call("POST", "/orgs", username="company")
+    team.call("POST", "/orgs/company/repos", name="project")
+    team.repository = "company/project"
+
+    def add_team(name: str, code: str, *members: str) -> int:
+        units = {"repo.code": code, "repo.pulls": code, "repo.issues": "write"}
+        number = team.call("POST", "/orgs/company/teams", name=name, permission="read", units_map=units)["id"]
+        for path in ("repos/company/project", *(f"members/{member}" for member in members)):
+            team.call("PUT", f"/teams/{number}/{path}")
+        return number
+
+    developers = add_team("developers", "write", "bot")
+    add_team("readers", "read", "outsider")
+    settings = team.settings(url=f"{team.origin}/company/project", trusted=("Listed", "ghost"))
+    with closing(open_forge(settings, team.env, world.runtime())) as forge:
+        assert "outsider" in [user["login"] for user in team.call("GET", "assignees", "bot")]
+        trusted = list(filter(forge.is_trusted, ("maintainer", "bot", "outsider", "LISTED", "Ghost")))
+        assert trusted == ["maintainer", "bot", "LISTED"]
+        (warning,) = forge.check_access()
+        assert "add the account to `trusted`" in warning
+
+        team.call("PUT", f"/teams/{developers}/members/outsider")
+        assert not forge.is_trusted("Outsider")
+        world.pass_seconds(300)
+        assert forge.is_trusted("Outsider")
+
+
+def test_lists_span_pages_and_survive_a_new_name(empty: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    team = empty
+    team.call("POST", "/user/repos", name=team.repository.partition("/")[2])
+    team.call("PUT", "collaborators/bot", permission="write")
+    *blockers, blocked = numbers = [team.open_issue("An issue", label="a,b") for _ in range(4)]
+    for number in blockers:
+        team.add_dependency(blocked, blocked_by=number)
+    team.call("POST", "/user/repos", name="hidden", private=True)
+    team.call("POST", "/repos/maintainer/hidden/issues", title="Hidden")
+    team.call("POST", f"issues/{blocked}/dependencies", owner="maintainer", repo="hidden", index=1)
+    monkeypatch.setattr(client, "PAGE_ITEMS", 2)
+    with closing(open_forge(team.settings(), team.env)) as forge:
+        team.call("PATCH", "", name="renamed")
+        assert forge.check_access() == [f"{team.repository} has been renamed to maintainer/renamed"]
+        assert [issue.number for issue in forge.open_issues("a,b")] == numbers
+        visible = [IssueLink(team.repository, number, True) for number in blockers]
+        assert set(forge.blocked_by(blocked)) == {*visible, HIDDEN_ISSUE}
+        forge.add_comment(blocked, "Written after a redirect")
+        assert len(forge.comments(blocked)) == 1
+
+        team.repository = "maintainer/renamed"
+        team.call("PATCH", "", has_issues=True, internal_tracker={"enable_issue_dependencies": False})
+        assert forge.blocked_by(blocked) == []
+
+
+def test_a_token_that_can_only_read_is_refused(empty: Team) -> None:
+    team, password = empty, secrets.token_hex()
+    team.call("POST", "/user/repos", name=team.repository.partition("/")[2])
+    account = {"username": "reader", "email": "reader@example.org", "must_change_password": False}
+    team.call("POST", "/admin/users", "operator", **account, password=password)
+    team.call("PUT", "collaborators/reader", permission="write")
+    wanted = {"name": "tests", "scopes": ["read:user", "write:issue", "read:repository"]}
+    token = team.http.post("/users/reader/tokens", json=wanted, auth=("reader", password)).json()["sha1"]
+    with pytest.raises(InvalidRequest, match=r"required=\[write:repository"):
+        list(check(team.settings(pull_requests=config.PullRequests()), {TOKEN_VARIABLE: token}))
+
+
+@long_only
+def test_the_owner_gets_the_logs_of_a_private_repository(make_team: Callable[..., Team]) -> None:
+    for _ in range(2):  # the second run's number differs from its id
+        team = make_team("gitea")
+        commit = team.push("fix", {"a": "1"})
+        team.finish_ci(commit, passed=False, log=f"{team.repository} failed")
+    settings = team.settings(pull_requests=config.PullRequests())
+
+    def read_as(role: str) -> tuple[str, list[str]]:
+        with closing(open_forge(settings, {TOKEN_VARIABLE: team.tokens[role]})) as forge:
+            (job,) = forge.checks(commit)
+            return forge.log_end(job, 100), forge.check_access()
+
+    assert read_as("bot") == (f"{team.repository} failed", [])
+    team.call("PATCH", "", private=True)
+    assert read_as("maintainer") == (f"{team.repository} failed", [])
+    log, (warning,) = read_as("bot")
+    assert log == ""
+    assert "no logs of failed jobs" in warning

@@ -1,0 +1,59 @@
+"""The forge's token stays away from everything that agents control."""
+
+from __future__ import annotations
+
+import shlex
+from contextlib import closing
+
+import pytest
+from httpx import Response
+
+from tests.forges.serving import Server
+from tests.swarm.cli_runner import InProcess
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import Swarm, cases
+
+SECRET = "value-that-must-not-leak"
+FORGE = {"kind": "gitea", "url": "https://forge.invalid/team/project", "token_env": "OWN_TOKEN"}
+# This pattern does not match itself.
+FORBIDDEN = "'must-not-lea[k]|^(OWN|GH|GITEA)_TOKEN='"
+PROBE = f"env | grep -q ^KEPT=yes && ! (env; git config --list; git remote -v) | grep -E {FORBIDDEN}"
+
+
+@cases("sandbox", {"env": ["*_TOKEN", "COPY", "KEPT"]}, None, {"wrapper": ["env"], "env": ["*"]}, always=2)
+def test_no_setting_passes_the_token_to_a_worktree(
+    project: Project, swarm: Swarm, sandbox: dict[str, object] | None
+) -> None:
+    project.write_config(forge=FORGE)
+    project.env |= {"OWN_TOKEN": SECRET, "GH_TOKEN": "short", "COPY": f"Bearer {SECRET}", "KEPT": "yes"}
+    project.git("remote", "add", "origin", f"https://bot:other-{SECRET}@forge.invalid/team/project.git")
+    project.git("config", f"url.https://other-{SECRET}@forge.invalid/.insteadOf", "forge:")
+    project.git("config", "http.https://forge.invalid/.extraHeader", f"Authorization: other-{SECRET}")
+    project.write(".git/hooks/pre-commit", f"#!/bin/sh\n{PROBE}\n", executable=True)
+    swarm.sandbox = sandbox
+    swarm.workspace = {"setup": PROBE, "env": {"RENAMED": "${OWN_TOKEN}", "GITEA_TOKEN": "literal"}}
+    swarm.task("probe")
+    swarm.work(command=f"sh -c {shlex.quote(PROBE)} && git remote get-url origin > url")
+    swarm.land(check=PROBE, hooks=True)
+    assert swarm.errors("probe") == []
+    assert project.git("show", "main:url").strip() == "https://forge.invalid/team/project.git"
+
+
+def test_up_checks_the_token_first_and_warns_without_a_sandbox(
+    project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    documents = {"user": {"id": 1, "login": "bot"}, "project": {"id": 1, "full_name": "team/project"}}
+    with closing(Server(lambda _: Response(401))) as server:
+        forge = {**FORGE, "url": f"{server.origin}/team/project", "issues": {"label": "agent"}}
+        project.write_config({"command": "true"}, forge=forge)
+        project.env["OWN_TOKEN"] = SECRET
+        assert "the token from OWN_TOKEN is invalid" in cli.run("up", code=1)
+
+        server.respond = lambda request: Response(
+            200, json=documents.get(request.url.path.split("/")[-1], [])
+        )
+        monkeypatch.setattr("tessera.swarm.supervisor.preflight.Preflight.run", lambda *_: False)
+        output = cli.run("up")
+    assert "team/project as bot, with the token from OWN_TOKEN" in output
+    assert output.count("an agent can find the forge's token") == 1
+    assert SECRET not in output
