@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import logging
+import ssl
 import traceback
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 
 import pytest
+import trustme
 from httpx import Request, Response
 
 from tessera.swarm import config
@@ -267,3 +270,28 @@ def test_a_log_ends_at_the_failure(ending: list[str], shown: str) -> None:
     end = logs.end_of((log[start : start + 7] for start in range(0, len(log), 7)), 100)
     assert end.endswith(f"passed\nRun make\n100%\né failed{shown}")
     assert len(end) == 100
+
+
+def test_a_certificate_must_come_from_an_authority_of_the_user(
+    server: Scripted, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(tls)
+    monkeypatch.setattr(
+        server, "get_request", lambda: (tls.wrap_socket(server.socket.accept()[0], server_side=True), "")
+    )
+    server.origin = server.origin.replace("http:", "https:")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+    trustme.CA().cert_pem.write_to_path(tmp_path / "ca.pem")
+    with (
+        closing(connect.open_forge(server.settings(), ENV)) as forge,
+        pytest.raises(ForgeError, match="set SSL_CERT_FILE"),
+    ):
+        forge.comments(1)
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    with closing(connect.open_forge(server.settings(), ENV)) as forge:
+        assert forge.comments(1) == []
+        server.script = lambda request: Response(301, headers={"location": str(request.url)})  # plain HTTP
+        with pytest.raises(ForgeError, match=r"redirects GET .* to http://"):
+            forge.comments(1)
+    assert len(server.requests) == 2

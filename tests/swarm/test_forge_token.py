@@ -8,7 +8,14 @@ from contextlib import closing
 import pytest
 from httpx import Response
 
+from tessera.core.runtime import real_runtime
+from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.swarm import config
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.runners.live.terminal import Terminal
+from tessera.swarm.workspace.launcher import Launcher
 from tests.forges.serving import Server
+from tests.support.waiting import until
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm, cases
@@ -57,3 +64,26 @@ def test_up_checks_the_token_first_and_warns_without_a_sandbox(
     assert "team/project as bot, with the token from OWN_TOKEN" in output
     assert output.count("an agent can find the forge's token") == 1
     assert SECRET not in output
+
+
+def test_a_live_session_cannot_get_the_token_from_tmux(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OWN_TOKEN", SECRET)
+    monkeypatch.setenv("KEPT", "yes")
+    repository = Repository(project.path, forge=config.Forge(**FORGE))
+    worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
+    script = f"{PROBE} && tmux show-environment -g > seen && echo clean; echo checked; exec cat"
+    with TemporaryDirectory("t.") as scratch:
+        terminal = Terminal(scratch, real_runtime(), is_sandboxed=False)
+        try:
+            terminal.start(
+                "a", ["sh", "-c", script], Launcher(repository, config.Workspace(), worktree), {}, []
+            )
+            until(lambda: "checked" in terminal.last_lines(5))
+            assert "clean" in terminal.last_lines(5)
+        finally:
+            terminal.remove()
+    seen = (worktree.path / "seen").read_text()
+    assert "KEPT=yes" in seen
+    assert SECRET not in seen
