@@ -1,4 +1,4 @@
-"""The API client, against a server on loopback that responds as each test tells it to."""
+"""The API client, against a server on loopback that returns scripted responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Find out who may push to a repository on Gitea, which tells that only to the repository's administrators.
+"""Find out who may push to a repository on Gitea, which reveals that only to the repository's administrators.
 
 Other accounts can read the list of possible assignees. It has everyone with write access, but also the
 members of teams that may only read. An account is trusted only if the visible facts prove its access.
