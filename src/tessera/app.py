@@ -35,6 +35,7 @@ from tessera.core.store_urls import (
     path_of,
     resolve_store_url,
 )
+from tessera.core.worktree_owner import is_agents_process
 from tessera.library import Tessera
 from tessera.lite.configured_log import lazy_log, open_local_log, open_log
 from tessera.queue import task_traces, waitable
@@ -316,7 +317,7 @@ class LocalTransport:
         self._runtime = runtime
         self._keeper = keeper
         self._secret_sha256 = secret_sha256
-        self._owner = OWNER
+        self._owner = structs.replace(OWNER, is_agent=is_agents_process())
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation and return its response once the changes are durable.
@@ -363,7 +364,7 @@ class LocalTransport:
             user = pwd.getpwuid(os.getuid()).pw_name
         except KeyError:
             user = f"user {os.getuid()}"
-        self._owner = structs.replace(OWNER, name=f"{user} ({channel})")
+        self._owner = structs.replace(self._owner, name=f"{user} ({channel})")
 
     def keeper(self) -> Keeper:
         """Return the store's maintenance operations. Raise `ScopeDenied` if an API key is in use."""
@@ -384,7 +385,10 @@ class LocalTransport:
 
     def _caller(self) -> Caller:
         secret = self._secret_sha256
-        return self._owner if secret is None else self._engine.read(caller_for, secret)
+        if secret is None:
+            return self._owner
+        caller: Caller = self._engine.read(caller_for, secret)
+        return structs.replace(caller, is_agent=True) if self._owner.is_agent else caller
 
 
 @cache

@@ -25,6 +25,7 @@ from tessera.wake.terminal_screen import Display
 from tessera.worker import Context, Release, Worker
 from tests.cli.conftest import TIMEOUT_SECONDS
 from tests.service.running import serving
+from tests.support.reviews import COMMIT, park_for_review
 
 
 class Terminal:
@@ -262,3 +263,36 @@ def test_yes_and_no_follow_the_answer_schema(
     top.press(f"{typed}\r")
     top.until("Answered")
     assert store.questions().questions[0].answer == answer
+
+
+def test_a_review_is_read_commented_on_and_decided(store: Tessera, url: str, start_top) -> None:
+    """The diff scrolls in a small terminal, and a line comment is sent with the verdict."""
+    question_id = park_for_review(store, "code", "fix")
+    terminal = start_top(url)
+    terminal.until("Needs review: Fix the parser", "Enter review")
+    terminal.resize(60, 12)
+
+    terminal.press("\r")
+    terminal.until("Review of 5d1c0e7b9a3f", "This diff is truncated", without="lines[0]")
+    terminal.press("njjj")
+    terminal.until(">    11       -    header = lines[0]", "\\u202e\\x1b[2K", "c comment")
+    terminal.press("c")
+    terminal.until("src/parser.py:11 (removed line)")
+    terminal.press("Keep it.\r")
+    terminal.until("you: Keep it.")
+    terminal.press("a")
+    terminal.until("Approve?")
+    terminal.press("\r")
+    terminal.until("r request changes", without="Approve?")
+    terminal.press("r")
+    terminal.until("Comment on the whole change")
+    terminal.press("Almost.\r")
+    terminal.until("Requested changes: Fix the parser")
+
+    assert store.question(question_id).answer == {
+        "commit": COMMIT,
+        "decision": "request-changes",
+        "comment": "Almost.",
+        "comments": [{"file": "src/parser.py", "line": -11, "text": "Keep it."}],
+    }
+    assert terminal.end() == 0

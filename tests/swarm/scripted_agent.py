@@ -136,6 +136,9 @@ def turn(session: str, prompt: str, model: str) -> str:
             steps[:0] = [step] if wanted == model else []
         elif word == "say":
             say(session, rest)
+        elif word == "verdict":  # end a review with this decision
+            review = prompt.rpartition('{"review": "')[2].partition('"')[0]
+            say(session, json.dumps({"review": review, "decision": rest, "comment": "Scripted."}))
         elif word == "fail":  # an error of the program, which has no message id
             update(session, "agent_message_chunk", content={"type": "text", "text": rest})
             return "end_turn"

@@ -52,12 +52,14 @@ class Swarm:
         checkout: The checkout in which the swarm runs.
         workspace: The settings of the `[workspace]` section.
         sandbox: The settings of the `[sandbox]` section, or None to leave it out.
+        sections: Other fields of the workers' spec, such as `review`.
     """
 
     def __init__(self, project: Project) -> None:
         self.checkout = project.path
         self.workspace: dict[str, Any] = {}
         self.sandbox: dict[str, Any] | None = None
+        self.sections: dict[str, Any] = {}
         self._project = project
         self._store = project.store
         self._scripts = project.path.with_name("scripts")
@@ -148,7 +150,7 @@ class Swarm:
 
     def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
         fields = {"name": "worker", "repository": str(self.checkout), "queues": [QUEUE]}
-        fields |= {"sandbox": self.sandbox}
+        fields |= {"sandbox": self.sandbox, **self.sections}
         return msgspec.convert(
             {**fields, "agents": agents, "landing": landing, "workspace": self.workspace}, WorkerSpec
         )

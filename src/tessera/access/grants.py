@@ -42,6 +42,7 @@ class Caller(Struct, frozen=True):
     scopes: frozenset[str] = frozenset()
     workspace_id: str | None = None
     name: str | None = None  # recorded with the answers of the owner, who has no key to be named after
+    is_agent: bool = False  # the store was opened by a process that an agent may have started
 
     @property
     def admin(self) -> bool:

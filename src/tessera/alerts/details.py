@@ -17,6 +17,7 @@ from tessera.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.names import API_KEY_PATTERN
 from tessera.queue.input_schema import template
+from tessera.reviews import questions as review_questions
 from tessera.triage.causes import error_summary
 
 _SECRET: Final = re.compile(API_KEY_PATTERN)
@@ -34,6 +35,7 @@ class Question(Struct, frozen=True, tag="question"):
     is_parked: bool  # True if the task is waiting for the answer
     due: int | None  # when the task resumes without an answer
     template: str = '"…"'  # an example of the answer's JSON shape
+    review_of: str | None = None  # the user's task, if the question asks for a review
 
     @property
     def queues(self) -> tuple[str, ...]:
@@ -119,6 +121,7 @@ def question_details(row: UnalertedQuestion) -> Question:
         is_parked=is_parked,
         due=row.due if is_parked else None,
         template=without_secrets(template(row.answer_schema))[:ALERT_CHARS_MAX],
+        review_of=review_questions.task_of(msgspec.json.decode(row.answer_schema or "null")),
     )
 
 

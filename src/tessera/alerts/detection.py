@@ -37,7 +37,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, STATES
 from tessera.limits import stalled
 from tessera.lineage.lineages import Lineages
-from tessera.queue.dashboard_queries import first_event_at
+from tessera.queue.event_search import first_event_at
 from tessera.queue.rows import HealthRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of

@@ -15,6 +15,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
 from tessera.core.terminal_text import reveal_controls
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.reviews import questions as review_questions
 
 COMBINED_MAX: Final = 10  # alerts shown in full in a combined message
 _UNITS: Final = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
@@ -105,6 +106,8 @@ def combine(messages: list[Message]) -> tuple[str, list[Section]]:
 def title_of(details: Details) -> str:
     """Return an alert's one-line title."""
     if isinstance(details, Question):
+        if details.review_of:
+            return f"{details.queue}: task {details.review_of} needs review"
         return f"{details.queue}: question about task {details.task_id}"
     if isinstance(details, Stalled):
         return f"{details.queue} is stalled"
@@ -124,6 +127,8 @@ def _raw_text(details: Details, now: int) -> str:
         waited = now - details.since
         asker = f"{details.worker} asks" if details.worker else "Question"
         age = f"Unanswered for {format_duration(waited)}. " if waited >= 60 * SECOND_US else ""
+        if details.review_of:
+            return f"{details.text}\n{age}Review with: {review_questions.command_for(details.review_of)}"
         deadline = (
             "" if details.due is None else f"The task resumes without an answer at {rfc3339(details.due)}. "
         )
@@ -148,6 +153,8 @@ def link_of(details: Details, web_url: str | None) -> str | None:
     if web_url is None:
         return None
     if isinstance(details, Question):
+        if details.review_of:
+            return f"{web_url}/work/reviews/{quote(details.question_id)}"
         if details.is_parked:
             return f"{web_url}/work/tasks/{quote(details.task_id)}"
         return f"{web_url}/work/questions/{quote(details.question_id)}"

@@ -56,6 +56,7 @@ COMMANDS: Final[Headings] = {
         "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
         "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a live session or open a task's conversation."),
+        "review": ("review.commands", "Approve, reject or request changes to agents' branches."),
         "land": ("workers.land", "Merge the agents' finished branches, one at a time."),
     },
     "Workers": {

@@ -92,7 +92,9 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     grants.may_answer(caller, row.key_id)
     resumption = None
     if task.state == WAITING and task.wait_reason == INPUT and task.parks == row.park:
-        resumption = stored_questions.resumption(tx, runtime, task, document, "answer")
+        resumption = stored_questions.resumption(
+            tx, runtime, caller, task, document, "answer", request.worker
+        )
     elif row.answer_schema is not None:
         input_schema.validate_input(document, row.answer_schema, "answer")
     author = request.worker or _name_of(tx, caller)

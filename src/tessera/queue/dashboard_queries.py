@@ -27,9 +27,10 @@ from tessera.core.timestamps import rfc3339_or_none
 from tessera.queue import queries, stored_results
 from tessera.queue import tasks as task_rows
 from tessera.queue.define_queue import shown
+from tessera.queue.event_search import first_event_at, next_event_seq
 from tessera.queue.models import AskTask, Event, QueueConfig, Result, TaskRef, TaskView
 from tessera.queue.resume import resumable_task
-from tessera.queue.rows import EdgeRow, EventMark, EventRow, InputRow, ParkedRow, Relative, TaskRow
+from tessera.queue.rows import EdgeRow, EventRow, InputRow, ParkedRow, Relative, TaskRow
 from tessera.storage.port import Transaction
 
 
@@ -208,28 +209,6 @@ def _task_events(
             return events, following
         first = following
     return events, first
-
-
-def next_event_seq(tx: Transaction, seq: int) -> int | None:
-    """Return the first existing event sequence number at or after `seq`, or None if there is none."""
-    mark: EventMark | None = tx.one("event_from", seq=seq)
-    return None if mark is None else mark.seq
-
-
-def first_event_at(tx: Transaction, instant: int, last: int) -> int:
-    """Return the sequence number of the first event at or after a time.
-
-    Event times never decrease, so a binary search works.
-    """
-    low, high = 0, last + 1
-    while low < high:
-        middle = (low + high) // 2
-        mark: EventMark | None = tx.one("event_from", seq=middle)
-        if mark is None or mark.at >= instant:
-            high = middle
-        else:
-            low = mark.seq + 1
-    return low
 
 
 def _family(tx: Transaction, caller: Caller, task: TaskRow) -> Family:

@@ -27,7 +27,7 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
         raise InvalidState(
             f"park: expected {task.parks} (the number of times the task was parked), got {request.park}"
         )
-    resumption = stored_questions.resumption(tx, runtime, task, document)
+    resumption = stored_questions.resumption(tx, runtime, caller, task, document)
     view = tasks.view(tx, caller, resumption.after)
     runtime.reach("resume.read")
 

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from tessera.access.grants import Caller
 from tessera.core.runtime import Runtime
-from tessera.queue import input_schema, overdue, tasks, transitions
+from tessera.queue import input_schema, overdue, review_authors, tasks, transitions
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Overdue, Transaction
 
@@ -46,16 +46,24 @@ def question_values(
 
 
 def resumption(
-    tx: Transaction, runtime: Runtime, task: TaskRow, document: str, where: str = "input"
+    tx: Transaction,
+    runtime: Runtime,
+    caller: Caller,
+    task: TaskRow,
+    document: str,
+    where: str = "input",
+    worker: str | None = None,
 ) -> Resumption:
     """Plan to resume a parked task with `document` as its input.
 
     Raise `InvalidRequest` if the input does not match the schema that was given when the task was parked.
+    Raise `Forbidden` if it is a verdict on the work of the caller or of `worker`.
     """
     if task.due is not None and task.due <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)
     if schema is not None:
+        review_authors.refuse(tx, caller, worker, task, schema.value)
         input_schema.validate_input(document, schema.value, where)
     known = tx.one("question_of_park", serial=task.serial, park=task.parks)
     question_id = runtime.new_id("q_") if known is None else known.value

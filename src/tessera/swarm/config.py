@@ -168,10 +168,25 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
     model: NonBlank | None = None
     prompt: str = ""
     rounds: PositiveInt = 3  # how often the reviewer agent may request changes before a person decides
+    count: Annotated[int, Meta(ge=1, le=100)] = 2  # the most reviews that run concurrently
+    timeout_seconds: PositiveFloat = 1_800  # this and the budget apply to the review of one commit
+    task_usd: PositiveFloat | None = None
+    task_tokens: PositiveInt | None = None
+    account: Account | None = None
 
     def __post_init__(self) -> None:
         if self.program and self.command:
             raise ValueError("set either `program` or `command`")
+        if not self.agent and any((self.model, self.prompt, self.task_usd, self.task_tokens, self.account)):
+            raise ValueError("these settings are for a reviewer agent: set its `program` or `command`")
+
+    @property
+    def agent(self) -> Agents | None:
+        """The settings of the reviewer agent, or None if there is none."""
+        if not (self.program or self.command):
+            return None
+        shared = ("program", "command", "model", "prompt", "task_usd", "task_tokens", "account")
+        return Agents(**{name: getattr(self, name) for name in shared})
 
 
 class PullRequests(Struct, frozen=True, forbid_unknown_fields=True):

@@ -28,7 +28,7 @@ from tessera.lineage.selection import Selection
 from tessera.lineage.succession import Succession
 from tessera.queue import event_log, tasks, transitions
 from tessera.queue.cancel import plan_cancellation, write_cancellation
-from tessera.queue.dashboard_queries import first_event_at, next_event_seq
+from tessera.queue.event_search import first_event_at, next_event_seq
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.models import (

@@ -12,7 +12,7 @@ from tessera.core.limits import EVENTS_SEARCHED_MAX, FAILURES_SCANNED_MAX, SECON
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.lineage.lineages import Lineages
-from tessera.queue.dashboard_queries import first_event_at
+from tessera.queue.event_search import first_event_at
 from tessera.storage.port import Transaction
 from tessera.triage.rows import DoneInMinute, HandledDead
 

@@ -22,7 +22,7 @@ from tessera.core.timestamps import rfc3339
 from tessera.handover.rows import OverviewRow
 from tessera.limits import resources
 from tessera.queue import tasks
-from tessera.queue.dashboard_queries import first_event_at
+from tessera.queue.event_search import first_event_at
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.models import AskWorkers, HeldTask, Workers, WorkerView

@@ -17,6 +17,7 @@ from tessera.cli.common.text_layout import Renderable
 _VIEW_MODULES: Final = {
     "access": "access.views",
     "alerts": "monitoring.alert_views",
+    "cli.review.lookup": "review.views",
     "files": "data.file_views",
     "handover": "handover.views",
     "limits": "queues.limit_views",
@@ -60,7 +61,9 @@ def view(result: object) -> Renderable:
         if package != "tessera":
             continue
         feature, _, rest = module.partition(".")
-        for views in (rest if feature == "cli" else _VIEW_MODULES[feature]).split():
+        for views in (
+            _VIEW_MODULES.get(module, rest) if feature == "cli" else _VIEW_MODULES[feature]
+        ).split():
             import_module(f"tessera.cli.{views}")  # registers the module's views
             if kind in text_layout.VIEWS:
                 return text_layout.VIEWS[kind](result)

@@ -11,6 +11,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.canonical_json import json_text
 from tessera.core.safe_text import visible
 from tessera.queue.input_schema import is_absent, template
+from tessera.reviews import questions as review_questions
 
 
 @view
@@ -44,6 +45,8 @@ def _question(answer: models.Question) -> Renderable:
 
 def answer_command(question: models.Question) -> str:
     """Return the command that answers a question, with a template for the answer."""
+    if task_id := review_questions.task_of(question.answer_schema):
+        return review_questions.command_for(task_id)
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
     return f"tessera questions answer {question.question_id} {shlex.quote(template(schema))}"
 

@@ -17,6 +17,7 @@ from tessera.cli.handover.views import answer_command
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
+from tessera.reviews import questions as review_questions
 from tessera.swarm import blockers
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
@@ -40,7 +41,7 @@ _TEXT_CHARS: Final = 200
 class Problem(Struct, frozen=True):
     """A problem that needs the user's attention, and the command to run for it."""
 
-    type: str  # question, blocked, dead, stalled, paused, session or killed
+    type: str  # question, review, blocked, dead, stalled, paused, session or killed
     summary: str
     command: str
     queue: str | None = None
@@ -70,6 +71,7 @@ class Row(Struct, frozen=True):
     queue: str = ""
     task_id: str = ""
     question_id: str = ""
+    is_review: bool = False
     dead: bool = False
     cause: str = ""  # set if the row stands for several dead tasks
     session: str = ""  # the name of a live session
@@ -238,9 +240,16 @@ def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]
 def _questions(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
     for asked in questions:
         text, queue, task_id = _short(asked.question), asked.queue, asked.task_id
-        cells = ("asks", text, _age(asked.asked_at, now_us), asked.asked_by or "", queue)
-        problem = Problem("question", text, answer_command(asked), queue, task_id)
-        yield Row(asked.question_id, cells, queue, task_id, question_id=asked.question_id, problem=problem)
+        is_review = review_questions.task_of(asked.answer_schema) is not None
+        cells = (
+            "review" if is_review else "asks",
+            text,
+            _age(asked.asked_at, now_us),
+            asked.asked_by or "",
+            queue,
+        )
+        problem = Problem("review" if is_review else "question", text, answer_command(asked), queue, task_id)
+        yield Row(asked.question_id, cells, queue, task_id, asked.question_id, is_review, problem=problem)
 
 
 def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int) -> Iterator[Row]:

@@ -19,6 +19,8 @@ from tessera.cli.common.text_layout import Group, Renderable
 from tessera.cli.monitoring.dashboard import Dashboard, Row, read_dashboard
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window, body
+from tessera.cli.review import lookup
+from tessera.cli.review.screen import ReviewScreen
 from tessera.core.errors import TesseraError
 from tessera.core.exact_json import document
 from tessera.core.limits import PAGE_MAX, SECOND_US
@@ -54,6 +56,7 @@ class LiveView:
         self._row = first.rows[0] if first.rows else _NO_ROW
         self._user_selected = False  # whether the user moved the selection since the last answer
         self._details: Renderable | None = None
+        self._review_screen: ReviewScreen | None = None
         self._message = self._connection_error = ""
 
     def run(self) -> None:
@@ -85,6 +88,8 @@ class LiveView:
                 key = keys.press(KEY_SECONDS)
                 if key == "q":
                     return None
+                if key in ("a", "enter") and self._row.is_review and self._details is None:
+                    return self._review
                 if key == "a" and self._row.question_id:
                     return self._answer
                 if key == "o" and self._session:
@@ -202,6 +207,15 @@ class LiveView:
             self._message = f"{queue} is paused: running tasks continue, but no new ones start."
         self._refresh()
 
+    def _review(self) -> None:
+        """Open the selected review. Comments that were not sent are kept until another one is opened."""
+        question_id, screen = self._row.question_id, self._review_screen
+        if screen is None or screen.pending.question.question_id != question_id:
+            pending = lookup.of_question(self._store, self._store.question(question_id))
+            screen = self._review_screen = ReviewScreen(self._store, pending, self._console)
+        self._message = screen.run()
+        self._user_selected = not self._message
+
     def _answer(self) -> None:
         import readline  # noqa: F401 - `input` edits lines with it
 
@@ -244,10 +258,11 @@ class LiveView:
         """Return the footer, which lists the keys that currently have an effect."""
         row = self._row
         pauses = "resume" if row.queue in self._dashboard.paused else "pause"
+        opens = "review" if row.is_review else "details" if row.task_id else ""
         keys = (
             ("Up/Down", "choose" if self._details is None else "scroll"),
-            ("Enter", ("details" if row.task_id else "") if self._details is None else "back"),
-            ("a", "answer" if row.question_id else ""),
+            ("Enter", opens if self._details is None else "back"),
+            ("a", "answer" if row.question_id and not row.is_review else ""),
             ("o", "open session" if self._session else ""),
             (
                 "r",

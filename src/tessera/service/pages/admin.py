@@ -15,6 +15,7 @@ from tessera.core.states import STATE_NUMBER
 from tessera.queue import dashboard_queries
 from tessera.queue.models import Cancel, QueueRef, TaskRef
 from tessera.queue.rows import Relative
+from tessera.service.pages import reviews
 from tessera.service.pages.charts import picture
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.lease_history import ENDS, leases_of
@@ -61,6 +62,7 @@ class Admin(Handlers):
             request,
             "task.html",
             story=story,
+            review_path=await reviews.path_for_task(self._actions, request, task),
             task=task,
             did=request.fields.get("did"),
             leases=leases_of(story.events),

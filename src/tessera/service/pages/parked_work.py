@@ -12,7 +12,7 @@ from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest
 from tessera.queue import dashboard_queries, input_schema
 from tessera.queue.models import Resume, TaskRef
-from tessera.service.pages import schema_form
+from tessera.service.pages import reviews, schema_form
 from tessera.service.pages.attention import PARKED
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
@@ -90,6 +90,8 @@ class Work(Handlers):
 
     async def _question(self, request: PageRequest, mode: str | None, form_error: str | None) -> Response:
         question = await self._load_question(request)
+        if path := reviews.path_for(question):
+            return redirect(path)
         fields = _fields_of(question)
         if mode not in _MODES or (mode == "fields" and fields is None):
             mode = "fields" if fields else "text" if _schema_of(question) is None else "json"
@@ -115,6 +117,8 @@ class Work(Handlers):
         generated from the task's schema.
         """
         found = await self._load_task(request)
+        if path := await reviews.path_for_task(self._actions, request, found.view):
+            return redirect(path)
         fields = _fields(found)
         if mode is None or (mode == "fields" and fields is None):
             mode = "fields" if fields is not None else "text" if found.schema is None else "json"

@@ -31,6 +31,7 @@ from tessera.service.pages.page_request import PageActions, PageRequest, redirec
 from tessera.service.pages.parked_work import Work
 from tessera.service.pages.queue_page import QueuePage
 from tessera.service.pages.retention import RetentionPage
+from tessera.service.pages.reviews import ReviewPage
 from tessera.service.pages.schedules import SchedulePages
 from tessera.service.pages.sign_in import SignIn
 from tessera.service.pages.tasks import Tasks
@@ -86,7 +87,7 @@ class Pages:
         board, docs = Board(actions), Docs(actions)
         shared = actions, self._attention, Changes(actions)
         work, admin, overview, tasks = Work(*shared), Admin(*shared), Overview(*shared), Tasks(*shared)
-        queue, limits = QueuePage(*shared), LimitPages(*shared)
+        queue, limits, review = QueuePage(*shared), LimitPages(*shared), ReviewPage(*shared)
         schedules, retention = SchedulePages(*shared), RetentionPage(*shared)
         routes = [
             PageRoute("/", get=_to_the_board, open=True),
@@ -99,6 +100,7 @@ class Pages:
             PageRoute("/admin/sign-out", post=self._sign_in.sign_out),
             PageRoute("/work", get=work.tasks),
             PageRoute("/work/questions/{question_id}", get=work.question, post=work.answer),
+            PageRoute("/work/reviews/{question_id}", get=review.show, post=review.submit),
             PageRoute("/work/tasks/{task_id}", get=work.task, post=work.resume),
             PageRoute("/admin/tasks/{task_id}", get=admin.task),
             PageRoute("/admin/tasks/{task_id}/cancel", post=admin.cancel),

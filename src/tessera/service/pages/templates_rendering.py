@@ -17,6 +17,7 @@ from tessera.core.limits import DAY_SECONDS, SECOND_US, SHOWN_CHARS_MAX
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.timestamps import instant_us, rfc3339
+from tessera.reviews import display
 from tessera.triage.causes import error_summary
 
 HERE: Final = Path(__file__).parent
@@ -54,6 +55,8 @@ def _environment() -> Environment:
         duration=duration,
         instant=rfc3339,
         text=text,
+        revealed=revealed,
+        one_line=display.one_line,
         document=document,
         short=short,
         compact=compact,
@@ -135,6 +138,14 @@ def text(content: str | None) -> str:
     cut = whole[:SHOWN_CHARS_MAX]
     left = len(whole) - len(cut)
     return _CONTROLS.sub("\ufffd", cut) + (f"\n… and {plural(left, 'more character')}" if left else "")
+
+
+def revealed(content: str) -> Markup:
+    """Escape text, and show its control, bidirectional and invisible characters as highlighted escapes."""
+    return Markup("").join(
+        Markup("<mark>{}</mark>").format(part) if is_escape else escape(part)
+        for part, is_escape in display.segments(content)
+    )
 
 
 def document(raw: msgspec.Raw | str | None) -> str:

@@ -27,6 +27,7 @@ from tessera.swarm.git.worktree import COMPLETE, Worktree
 
 CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
 PLAN_WORKTREE: Final = "plan."  # followed by the process id of `tessera plan`; holds no work
+REVIEW_WORKTREE: Final = "review."  # followed by the process id of a lander; holds no work
 TASK_FILE: Final = "tessera-task"  # in a worktree's git directory
 _DETACHED_AT: Final = "tessera-detached-at"
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
@@ -145,7 +146,7 @@ class Worktrees:
 
         Commits that are on no branch get one, so that they outlive the worktree.
         """
-        if worktree.name.startswith(PLAN_WORKTREE):
+        if worktree.name.startswith((PLAN_WORKTREE, REVIEW_WORKTREE)):
             return
         if not worktree.is_empty():
             worktree.repair_link()

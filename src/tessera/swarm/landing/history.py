@@ -20,11 +20,13 @@ FILES_SHOWN_MAX: Final = 50
 class History:
     """Writes commits in the private clone. It moves no branch."""
 
-    def __init__(self, repository: Repository, say: Callable[[str], object]) -> None:
+    def __init__(
+        self, repository: Repository, say: Callable[[str], object], *, may_sign: bool = True
+    ) -> None:
         self._repository = repository
         self._git = repository.clone.git
         self._say = say
-        self._signs = repository.signs
+        self._signs = may_sign and repository.signs
 
     def check_signer(self, commit: str) -> None:
         """Sign a throwaway commit, if commits are to be signed.

@@ -19,6 +19,7 @@ from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Pipeline, Stage, Target
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
+from tessera.swarm.review.loader import review_stage
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Worker
@@ -60,9 +61,11 @@ def create_worker(
     repository.create_target()
     batch_size = 1 if once else spec.landing.batch
     turns = Turns(spec, store, runtime, batch_size)
-    checker = Checker(repository, Workspaces.open(repository, spec.workspace, spec.sandbox, say))
+    workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
+    checker = Checker(repository, workspaces)
     destination = destinations.for_repository(repository, say)
-    stages: list[Stage] = [FetchWork(repository, destination)]
+    review = review_stage(spec, store, workspaces, destination, say, runtime)
+    stages: list[Stage] = [FetchWork(repository, destination), review]
     if repository.uses_pull_requests:
         from tessera.swarm.pull_requests.target import PullRequestTarget
 

@@ -66,6 +66,7 @@ class NeedsApproval(Struct, frozen=True):
 
     question: str
     answer_schema: dict[str, Any] | None = None  # default: "allow" or "refuse"
+    notice: str = ""  # printed in place of the question
 
 
 class Postponed(Struct, frozen=True):

@@ -114,8 +114,8 @@ class Pipeline:
             return Release(outcome.seconds)
         blockers.resolve(candidate.context)
         match outcome:
-            case NeedsApproval(question, answer_schema):
-                self._say(f"{blockers.NEEDS_ANSWER}: {candidate.title}: {question}")
+            case NeedsApproval(question, answer_schema, notice):
+                self._say(notice or f"{blockers.NEEDS_ANSWER}: {candidate.title}: {question}")
                 return Park(question[:QUESTION_CHARS_MAX], input_schema=answer_schema or ANSWER_SCHEMA)
             case NeedsChanges():
                 return msgspec.to_builtins(self._send_back(candidate, outcome))
@@ -186,11 +186,11 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
 
 
 def _size_and_cost(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> str:
-    """Return a text such as "3 files, $0.42". The cost covers all attempts, and is left out if unknown."""
+    """Return a text such as "3 files, $0.42". The cost covers attempts and reviews, if it is known."""
     output = candidate.output
     files = landed.file_count or output.get("file_count") or len(output.get("files") or ())
     usd = 0.0
-    for task_id in task_ids:
+    for task_id in {*task_ids, *map(tasks.landing_id, task_ids), candidate.context.lease.task_id}:
         with suppress(TesseraError):
             usd += sum(
                 job.cost_usd or 0 for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs

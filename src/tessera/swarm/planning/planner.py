@@ -8,8 +8,9 @@ import shlex
 import signal
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
+from functools import reduce
 from pathlib import Path
 from typing import Final
 
@@ -21,12 +22,11 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import PLAN_WORKTREE
 from tessera.swarm.planning import prompt
-from tessera.swarm.planning.agent import Agent, CommandAgent
-from tessera.swarm.runners.choices import choices_of
+from tessera.swarm.read_only import throwaway
+from tessera.swarm.read_only.agent import Agent, AgentError, OverBudget
 from tessera.swarm.runners.handler import SCRATCH_PREFIX
-from tessera.swarm.runners.task_costs import TaskBudget
+from tessera.swarm.runners.task_costs import Used
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
-from tessera.wake.processes import started
 
 ROUNDS_MAX: Final = 3  # answers, including the first
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -58,6 +58,10 @@ class Planner:
             return asyncio.run(self._run(goal, commit))
         except asyncio.CancelledError:
             return None
+        except OverBudget as error:
+            raise InvalidRequest(f"{error}. To allow more, pass --task-usd or --task-tokens") from error
+        except (AgentError, SetupFailed) as error:
+            raise InvalidRequest(str(error)) from error
 
     async def _run(self, goal: str, commit: str) -> Path:
         task = asyncio.current_task()
@@ -65,7 +69,7 @@ class Planner:
         for number in _SIGNALS:  # a second signal must not interrupt the cleanup
             asyncio.get_running_loop().add_signal_handler(number, lambda: task.cancelling() or task.cancel())
         with self._worktree(commit) as worktree, TemporaryDirectory(SCRATCH_PREFIX) as scratch:
-            agent = self._agent(worktree, scratch)
+            agent = throwaway.start_agent(self.block, self.workspaces, worktree, scratch, self.say)
             try:
                 return await self._converse(agent, goal)
             finally:
@@ -73,9 +77,10 @@ class Planner:
                 while not closing.done():
                     with suppress(asyncio.CancelledError):  # the outcome is already decided
                         await asyncio.shield(closing)
-                if agent.used.usd or agent.used.tokens:
-                    dollars = f"${agent.used.usd:,.2f}, " if agent.used.usd else ""
-                    self.say(f"cost: {dollars}{agent.used.tokens:,} tokens")
+                used = reduce(Used.plus, agent.runs, Used())
+                if used.usd or used.tokens:
+                    dollars = f"${used.usd:,.2f}, " if used.usd else ""
+                    self.say(f"cost: {dollars}{used.tokens:,} tokens")
 
     async def _converse(self, agent: Agent, goal: str) -> Path:
         request, rounds, saved = prompt.first(goal), 0, ""
@@ -111,36 +116,15 @@ class Planner:
             file.write(prompt.plan_in(answer).encode(errors="replace"))
         return Path(os.path.relpath(name))
 
-    def _agent(self, worktree: Worktree, scratch: Path) -> Agent:
-        choice = choices_of(self.block)[0]
-        if self.block.program is None:
-            return CommandAgent(choice, self.workspaces, worktree)
-        from tessera.swarm.planning.acp_agent import AcpAgent  # deferred: its SDK takes a second to load
-
-        budget = TaskBudget(self.block.task_usd, self.block.task_tokens)
-        return AcpAgent(choice, budget, self.workspaces, worktree, scratch, self.say)
-
     @contextmanager
     def _worktree(self, commit: str) -> Iterator[Worktree]:
-        """Yield a new worktree, and discard it afterwards. First discard those of killed planners."""
-        repository = self.workspaces.repository
-        for old in repository.worktrees.all():
-            pid = old.name.removeprefix(PLAN_WORKTREE)
-            if old.name.startswith(PLAN_WORKTREE) and (int(pid) == os.getpid() or started(int(pid)) is None):
-                self._discard(old)
-        try:
-            repository.clone.import_commit(commit)
-            worktree = repository.worktrees.add(f"{PLAN_WORKTREE}{os.getpid()}", commit)
-        except (GitError, OSError) as error:
-            raise InvalidRequest(repository.explain_worktree_error(error)) from error
-        try:
+        """Yield a new, prepared worktree, and discard it afterwards."""
+        with ExitStack() as cleanup:
+            try:
+                worktree = cleanup.enter_context(
+                    throwaway.worktree_at(self.workspaces, commit, PLAN_WORKTREE)
+                )
+            except (GitError, OSError) as error:
+                raise InvalidRequest(self.workspaces.repository.explain_worktree_error(error)) from error
             self.workspaces.prepare(worktree)
             yield worktree
-        except SetupFailed as error:
-            raise InvalidRequest(str(error)) from error
-        finally:
-            self._discard(worktree)
-
-    def _discard(self, worktree: Worktree) -> None:
-        self.workspaces.release(worktree)
-        self.workspaces.repository.worktrees.discard(worktree)

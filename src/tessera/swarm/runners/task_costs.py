@@ -12,9 +12,10 @@ from contextlib import suppress
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import TesseraError
+from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
+from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.permissions import ALLOW, Request
 from tessera.triage.costs import tokens_in
 from tessera.worker import Context
@@ -75,6 +76,14 @@ def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
     """Return the usage of all attempts at a task, or only of one session."""
     jobs = [job for job in store.jobs(task_id, limit=PAGE_MAX).jobs if job.job_id.startswith(session)]
     return Used(sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(json_text(job.usage)) for job in jobs))
+
+
+def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
+    """Return the usage of a queue's tasks and of their reviews."""
+    costs = [store.costs(queue, since)]
+    with suppress(Forbidden, NotFound):  # nothing lands, or the key is only for the tasks
+        costs.append(store.costs(landing_tasks.queue_for(queue), since))
+    return Used(sum(each.total_usd for each in costs), sum(each.tokens for each in costs))
 
 
 def format_amount(number: float, unit: str) -> str:

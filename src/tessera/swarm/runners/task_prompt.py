@@ -52,8 +52,7 @@ def first(
     `preamble` is the user's text for every task. `situation` has paragraphs about the worktree's state.
     """
     brief, returned = split_brief(lease.brief)
-    brief = {name: value for name, value in brief.items() if name not in (SOURCE, ORIGIN)}
-    parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", _as_text(brief)]
+    parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", text_of(brief)]
     if returned is not None:
         parts.append(
             "This task was done before, and your worktree has that work. But the work could not be merged."
@@ -104,6 +103,11 @@ def unfinished_work(place: TaskBranch) -> str:
     return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
 
 
+def text_of(brief: dict[str, Any]) -> str:
+    """Return the user's brief as text, without the fields that record where the task came from."""
+    return _as_text({name: value for name, value in brief.items() if name not in (SOURCE, ORIGIN)})
+
+
 def quoted(introduction: str, output: str) -> str:
     """Return a paragraph that introduces an error message or a command's output."""
     return f"{introduction}\n\n{textwrap.indent(output, '    ')}"
@@ -120,9 +124,7 @@ def last_line(answer: str) -> str:
 
 
 def _outcomes(heading: str, outcomes: Iterable[Outcome]) -> list[str]:
-    items = [
-        f"{task.task_id} ({task.state}): {_as_text(task.output)[:OUTPUT_CHARS_MAX]}" for task in outcomes
-    ]
+    items = [f"{task.task_id} ({task.state}): {_as_text(task.output)[:OUTPUT_CHARS_MAX]}" for task in outcomes]
     return [f"# {heading}\n\n{bullets(items)}"] if items else []
 
 

@@ -57,8 +57,10 @@ def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> N
 def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live: set[str]) -> bool:
     if task_id := repository.worktrees.task_of(worktree):
         return store.task(task_id).state in ("done", "dead", "cancelled")
-    kind, _, pid = worktree.name.partition(".")
-    if kind in ("opened", "plan") and pid.isdigit():  # by `tessera open` or `tessera plan`
+    kind, pid, *_ = *worktree.name.split("."), ""
+    if (
+        kind in ("opened", "plan", "review") and pid.isdigit()
+    ):  # by `tessera open`, `tessera plan` or a lander
         return started(int(pid)) is None
     return worktree.name.startswith(listing.WORKTREE) and worktree.name not in live
 

@@ -59,6 +59,7 @@ def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
         _worker_name(f"landing-{swarm.queues[0]}", root),
         str(root),
         tuple(swarm.queues),
+        budgets=swarm.budgets,
         workspace=swarm.workspace,
         sandbox=swarm.sandbox,
         landing=swarm.landing,

@@ -7,7 +7,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from tessera.library import Tessera
+from tessera.reviews import questions as review_questions
+from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
+from tessera.swarm.runners.task_costs import Used, spent_on
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.progress import abridged, read_title
 from tessera.swarm.supervisor.task_status import Status, UserTask
@@ -28,12 +31,30 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
         yield f"{read_title(store, task.task_ids[0])}: {task.reason}"
     if len(pull_requests) > LINES_MAX:
         yield f"{len(pull_requests) - LINES_MAX:,} more pull requests are open: {advice.command('top')}"
-    if any(task.status is Status.WAITING and task.last.wait_reason == "input" for task in tasks):
+    parked = {
+        task.last.task_id
+        for task in tasks
+        if task.status is Status.WAITING and task.last.wait_reason == "input"
+    }
+    reviews = {
+        asked.task_id: task_id
+        for asked in (blockers.all_open_questions(store, None) if parked else ())
+        if asked.task_id in parked and (task_id := review_questions.task_of(asked.answer_schema))
+    }
+    for task_id in list(reviews.values())[:LINES_MAX]:
+        yield f"needs review: {read_title(store, task_id)}: {advice.command('review', 'show', task_id)}"
+    if (more := len(reviews) - LINES_MAX) > 0:
+        yield f"{more:,} more need review. To list them: {advice.command('review', 'list')}"
+    if parked - reviews.keys():
         yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
     for queue, queue_tasks in by_queue.items():
-        counts, costs = Counter(task.status for task in queue_tasks), store.costs(queue)
+        counts, used = Counter(task.status for task in queue_tasks), spent_on(store, queue)
         shown = (f"{counts[status]:,} {status}" for status in Status if counts[status])
-        spent = f"; ${costs.total_usd:,.2f}, {costs.tokens:,} tokens" if costs.looked else ""
+        spent = (
+            f"; ${used.usd:,.2f}, {used.tokens:,} tokens"
+            if used != Used() or store.costs(queue).looked
+            else ""
+        )
         yield f"{queue}: {', '.join(shown) or 'no tasks'}{spent}"
 
 

@@ -20,7 +20,7 @@ _PLAIN_NAME: Final = re.compile(r"\w[\w.-]*")  # not a path, an assignment or ot
 
 def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
     """Install missing adapters. Raise `InvalidRequest` if an agent program or command is not installed."""
-    for block in swarm.agents:
+    for block in filter(None, (*swarm.agents, swarm.review.agent)):
         if block.live:
             from tessera.swarm.runners.live import session
             from tessera.swarm.sandbox.sandbox import Sandbox

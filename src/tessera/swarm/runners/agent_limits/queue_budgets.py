@@ -7,7 +7,7 @@ from tessera.core.timestamps import rfc3339
 from tessera.library import Tessera
 from tessera.swarm.config import Budget
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.swarm.runners.task_costs import TOKENS, USD, format_amount
+from tessera.swarm.runners.task_costs import TOKENS, USD, format_amount, spent_on
 
 
 class QueueBudget:
@@ -23,27 +23,30 @@ class QueueBudget:
         self._approvals = approvals
         self._runtime = runtime
 
-    def is_exhausted(self) -> bool:
-        """Return True if a limit has been reached and no person has approved spending more."""
+    def is_exhausted(self, *, has_work: bool = False) -> bool:
+        """Return True if a limit has been reached and no person has approved spending more.
+
+        A person is asked only if the queue has ready tasks, or if the caller `has_work` that must wait.
+        """
         budget, today = self._budget, rfc3339(self._runtime.now_us())[:10]
         for day, usd, tokens in (
             (today, budget.day_usd, budget.day_tokens),
             (None, budget.usd, budget.tokens),
         ):
             if usd or tokens:
-                costs = self._store.costs(self.queue, since=day and f"{day}T00:00:00Z")
-                for limit, spent, unit in ((usd, costs.total_usd, USD), (tokens, costs.tokens, TOKENS)):
-                    if limit and self._exceeds(day, spent, limit, unit):
+                used = spent_on(self._store, self.queue, day and f"{day}T00:00:00Z")
+                for limit, spent, unit in ((usd, used.usd, USD), (tokens, used.tokens, TOKENS)):
+                    if limit and self._exceeds(day, spent, limit, unit, has_work):
                         return True
         return False
 
-    def _exceeds(self, day: str | None, spent: float, limit: float, unit: str) -> bool:
+    def _exceeds(self, day: str | None, spent: float, limit: float, unit: str, has_work: bool) -> bool:
         allowed = limit
         while spent >= allowed:
             amount, period = format_amount(allowed, unit), f"on {day} (UTC)" if day else "in total"
             task_id = f"{self.question_prefix}{day or 'all'}:{amount}-{unit}"
             text = f"May the agents of the queue {self.queue} use more than {amount} {unit} {period}?"
-            if not self._approvals.is_allowed(task_id, text, self.queue, day):
+            if not self._approvals.is_allowed(task_id, text, None if has_work else self.queue, day):
                 return True
             allowed += limit
         return False

@@ -1,22 +1,56 @@
-"""The interface of a planning agent, and its implementation for a plain command."""
+"""The interface of a read-only agent, and its implementation for a plain command."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import tempfile
 from typing import Final, Protocol
 
-from tessera.core.errors import InvalidRequest
+from tessera.core.store_urls import TASK_SCHEME
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import named_programs
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.program_access import program_access
-from tessera.swarm.runners.task_costs import Used
+from tessera.swarm.runners.usage_limits import LimitSignal, quotes_limit
 from tessera.swarm.sandbox.choice import HINT
 from tessera.swarm.workspace import strays
 from tessera.swarm.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
+from tessera.worker.agent_runs import AgentRun, parse_run
+from tessera.worker.program import CANNOT_RUN
 
 ANSWER_BYTES_MAX: Final = 10_000_000
+_CREDENTIALS: Final = (
+    "TESSERA_KEY",
+    "TESSERA_D1_SECRET",
+    "TESSERA_EDGE_SECRET",
+    "PGPASS",
+    "PGSERVICE",
+)  # prefixes
+
+
+class AgentError(Exception):
+    """An agent could not answer. The message says why."""
+
+    def __init__(self, message: str, limit: LimitSignal | None = None, *, may_be_limit: bool = True) -> None:
+        """`limit` is the program's own report. If `may_be_limit`, the message can also describe one."""
+        super().__init__(message)
+        self.limit = limit
+        self.may_be_limit = may_be_limit
+
+
+class CannotRun(AgentError):
+    """The program does not start, is not logged in, or rejects a setting."""
+
+
+class OverBudget(AgentError):
+    """The agent has spent its budget."""
+
+
+def without_store() -> dict[str, str]:
+    """Return the variables that hide the store and its credentials from an agent outside a sandbox."""
+    hidden = dict.fromkeys((name for name in os.environ if name.startswith(_CREDENTIALS)), "")
+    return hidden | {"TESSERA_STORE": TASK_SCHEME + os.devnull}
 
 
 class Agent(Protocol):
@@ -27,11 +61,11 @@ class Agent(Protocol):
         """The answer to the latest prompt. It is incomplete if `ask` failed or was cancelled."""
 
     @property
-    def used(self) -> Used:
-        """The reported usage of all prompts so far."""
+    def runs(self) -> list[AgentRun]:
+        """The usage that the program has reported so far, for each of its sessions."""
 
     async def ask(self, prompt: str) -> None:
-        """Send a prompt and wait for the answer. Raise `InvalidRequest` if the agent cannot finish."""
+        """Send a prompt and wait for the answer. Raise `AgentError` if the agent cannot finish."""
 
     async def close(self) -> None:
         """Terminate the agent's processes."""
@@ -46,10 +80,10 @@ class CommandAgent:
         self._worktree = worktree
         self._transcript = ""
         self.answer = ""
-        self.used = Used()
+        self.runs: list[AgentRun] = []
 
     async def ask(self, prompt: str) -> None:
-        """Run the command with the prompt on stdin. Raise `InvalidRequest` if it fails."""
+        """Run the command with the prompt on stdin. Raise `AgentError` if it fails."""
         choice, workspaces, worktree = self._choice, self._workspaces, self._worktree
         if self._transcript:
             self._transcript += f"\nYour answer was:\n\n{self.answer}\n\n"
@@ -63,7 +97,11 @@ class CommandAgent:
         ):
             stdin.write(self._transcript.encode(errors="replace"))
             stdin.seek(0)
-            env = {**granted.env, **({"TESSERA_MODEL": choice.model} if choice.model else {})}
+            env = {
+                **without_store(),
+                **granted.env,
+                **({"TESSERA_MODEL": choice.model} if choice.model else {}),
+            }
             launcher = workspaces.launcher(worktree, granted.access + named)
             child = launcher.start(
                 ("/bin/sh", "-c", line), env=env, stdin=stdin, stdout=stdout, stderr=stderr
@@ -73,12 +111,23 @@ class CommandAgent:
             finally:
                 code = await child.stop_async(strays.GRACE_SECONDS)
                 stdout.seek(0)
-                self.answer = stdout.read(ANSWER_BYTES_MAX).decode(errors="replace").strip()
+                printed = stdout.read(ANSWER_BYTES_MAX)
+                run = parse_run(printed.split(b"\n"))
+                self.runs += [run] if run else []
+                self.answer = (run.answer if run else printed.decode(errors="replace")).strip()
+            if run is not None and run.error is not None:
+                raise AgentError(f"{choice.name} failed: {run.error}")
             if code:
                 stderr.seek(max(0, stderr.seek(0, 2) - ERROR_CHARS_MAX))
-                output = stderr.read().decode(errors="replace").strip() or "no error message"
+                output = (
+                    stderr.read().decode(errors="replace").strip()
+                    or self.answer[-ERROR_CHARS_MAX:]
+                    or "no error message"
+                )
                 hint = "" if workspaces.sandbox is None else f"\n{HINT}"
-                raise InvalidRequest(f"{choice.name} failed with exit code {code}: {output}{hint}")
+                kind = CannotRun if code in CANNOT_RUN else AgentError
+                message = f"{choice.name} failed with exit code {code}: {output}{hint}"
+                raise kind(message, may_be_limit=quotes_limit(output))
 
     async def close(self) -> None:
         """Terminate the processes that the command has left running."""

@@ -1,4 +1,4 @@
-"""A planning agent that implements the Agent Client Protocol (ACP)."""
+"""A read-only agent that implements the Agent Client Protocol (ACP)."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from tessera.core.errors import InvalidRequest
 from tessera.core.safe_text import shortened
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget, without_store
 from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.conversation import Conversation, TurnFailed
@@ -23,6 +24,7 @@ from tessera.swarm.runners.task_costs import TaskBudget, Used
 from tessera.swarm.runners.turn_usage import TurnUsage
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.worker.agent_runs import AgentRun
 
 PROGRESS_CHARS_MAX: Final = 100
 _CLAUDE_ASKS_FOR: Final = ("Bash", "Edit", "Write", "NotebookEdit")  # even if the user's settings allow them
@@ -40,22 +42,27 @@ class AcpAgent:
         scratch: Path,
         say: Callable[[str], object],
     ) -> None:
-        """Start the program, with its temporary files in `scratch`. Raise `InvalidRequest` if that fails."""
+        """Start the program, with its temporary files in `scratch`. Raise `CannotRun` if that fails."""
         self._name = choice.name
         self._budget = budget
         self._worktree = worktree
         self._say = say
         self._last_line = ""
-        program, self._rules = program_for(replace(choice, mode=None), workspaces, say), Rules([ALL])
+        try:
+            program, self._rules = program_for(replace(choice, mode=None), workspaces, say), Rules([ALL])
+        except InvalidRequest as error:
+            raise CannotRun(str(error)) from error
         if workspaces.sandbox is None:
             program, self._rules = _read_only(program), Rules(read_only=True)
-        self._usage = TurnUsage(program, lambda _: budget.question({}, self.used))
+        self._usage = TurnUsage(program, lambda run: budget.question({}, Used().plus(run)))
         with_plugin = with_usage_plugin(program, scratch, user_environment(workspaces))
         access = Access(read=(scratch,))
         try:
-            process = AcpProcess(with_plugin, workspaces, worktree, {}, scratch / "stderr", access)
+            process = AcpProcess(
+                with_plugin, workspaces, worktree, without_store(), scratch / "stderr", access
+            )
         except CannotStart as error:
-            raise InvalidRequest(str(error)) from error
+            raise CannotRun(str(error)) from error
         self._conversation = Conversation(program, process, self._decide, self._progress, self._usage)
 
     @property
@@ -64,12 +71,12 @@ class AcpAgent:
         return self._conversation.message
 
     @property
-    def used(self) -> Used:
-        """The usage of the conversation so far."""
-        return Used().plus(self._usage.run)
+    def runs(self) -> list[AgentRun]:
+        """The usage of the conversation so far, once it has begun."""
+        return [self._usage.run] if self._usage.run.session else []
 
     async def ask(self, prompt: str) -> None:
-        """Run one turn. Raise `InvalidRequest` if the program fails or stops, or the budget is spent."""
+        """Run one turn. Raise `AgentError` if the program fails or stops, or the budget is spent."""
         conversation = self._conversation
         try:
             if not conversation.session_id:
@@ -79,25 +86,27 @@ class AcpAgent:
             self._require_budget()
             turn = await conversation.ask(prompt)
         except CannotStart as error:
-            raise InvalidRequest(str(error)) from error
+            raise CannotRun(str(error)) from error
         except TurnFailed as error:
             self._require_budget()
-            raise InvalidRequest(f"{self._name} failed: {error}") from error
+            raise AgentError(
+                f"{self._name} failed: {error}", self._usage.limit_behind(error.__cause__)
+            ) from error
         if self._usage.limit is not None and self._usage.has_stopped_at_limit:
-            raise InvalidRequest(f"{self._name} has reached its usage limit: {self._usage.limit.message}")
+            limit = self._usage.limit
+            raise AgentError(f"{self._name} has reached its usage limit: {limit.message}", limit)
         if turn.stop_reason != "end_turn":
             self._require_budget()
-            raise InvalidRequest(f"{self._name} stopped ({turn.stop_reason}): {shortened(turn.answer, 200)}")
+            message = f"{self._name} stopped ({turn.stop_reason}): {shortened(turn.answer, 200)}"
+            raise AgentError(message, may_be_limit=False)
 
     async def close(self) -> None:
         """Cancel the turn, and terminate the program."""
         await self._conversation.close()
 
     def _require_budget(self) -> None:
-        if self._budget.question({}, self.used) is not None:
-            raise InvalidRequest(
-                "the budget for one task is spent. To allow more, pass --task-usd or --task-tokens"
-            )
+        if self._budget.question({}, Used().plus(self._usage.run)) is not None:
+            raise OverBudget("the budget for one task is spent")
 
     async def _decide(self, request: Request) -> str:
         if await asyncio.to_thread(self._rules.allow, request, str(self._worktree.path)):

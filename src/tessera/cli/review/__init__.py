@@ -1,0 +1,1 @@
+"""`tessera review`, and the review screen of `tessera top`."""

@@ -1,0 +1,161 @@
+"""`tessera review`: read the diffs that wait for a person, and decide on them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from tessera.cli.common import options
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.reviews.models import Decision
+
+_LINE_COMMENT: Final = re.compile(r"(.+?):(-?[1-9][0-9]{0,8}):\s*(\S.*)", re.DOTALL)
+_TASK = click.argument("task_id", metavar="TASK", type=options.TASK_ID)
+
+
+def _line_comments(
+    _ctx: click.Context, _param: click.Parameter, values: Sequence[str]
+) -> list[re.Match[str]]:
+    matches = [_LINE_COMMENT.fullmatch(value) for value in values]
+    if not all(matches):
+        raise click.BadParameter("expected FILE:LINE:TEXT. For a comment on the whole change, use --message")
+    return list(filter(None, matches))
+
+
+def _verdict_options(body: Callable[..., None]) -> Callable[..., None]:
+    for option in (
+        click.option(
+            "--comment",
+            "comments",
+            metavar="FILE:LINE:TEXT",
+            multiple=True,
+            callback=_line_comments,
+            help="A comment on a line of the new file, or with -LINE on a removed line. Repeatable.",
+        ),
+        click.option(
+            "-m", "--message", type=options.TEXT, help="A comment on the whole change; may be @FILE or -."
+        ),
+        click.option(
+            "--commit",
+            metavar="ID",
+            help="The commit that you have read. Required after a task was sent back.",
+        ),
+        _TASK,
+    ):
+        body = option(body)
+    return body
+
+
+@click.group()
+def review() -> None:
+    """Approve, reject or request changes to agents' branches.
+
+    With `person = true` under [review] in swarm.toml, a branch waits for your verdict before it lands. A
+    verdict applies to one commit, and cannot come from an agent or from the API key that submitted the work.
+    These commands need only the store, not the repository.
+
+    \b
+    Example:
+      tessera review list
+      tessera review show fix-parser
+      tessera review approve fix-parser
+    """
+
+
+@review.command("list")
+@options.queue_filter
+@options.prints
+@options.takes_store
+def list_reviews(store: Tessera, emit: Any, queue: str | None) -> None:
+    """List the branches that wait for a review.
+
+    \b
+    Example:
+      tessera review list --json | jq -r '.reviews[].task_id'
+    """
+    from tessera.cli.review import lookup
+
+    emit(lookup.waiting(store, queue))
+
+
+@review.command()
+@_TASK
+@options.prints
+@options.takes_store
+def show(store: Tessera, emit: Any, task_id: str) -> None:
+    """Show the diff that would land, with the reviewer agent's verdict.
+
+    \b
+    Example:
+      FORCE_COLOR=1 tessera review show fix-parser | less -R
+    """
+    from tessera.cli.review import lookup, views
+
+    pending = lookup.of_task(store, task_id)
+    emit(pending, wire=views.document(pending))
+
+
+@review.command()
+@_verdict_options
+@options.prints
+@options.takes_store
+def approve(store: Tessera, emit: Any, **given: Any) -> None:
+    """Let a task's commit land.
+
+    \b
+    Example:
+      tessera review approve fix-parser --commit 5d1c0e7b9a3f
+    """
+    _decide(store, emit, "approve", **given)
+
+
+@review.command("request-changes")
+@_verdict_options
+@options.prints
+@options.takes_store
+def request_changes(store: Tessera, emit: Any, **given: Any) -> None:
+    """Send a task back to its agent with your comments.
+
+    \b
+    Example:
+      tessera review request-changes fix-parser --comment 'parser.py:12:Handle an empty file.'
+    """
+    _decide(store, emit, "request-changes", **given)
+
+
+@review.command()
+@_verdict_options
+@options.prints
+@options.takes_store
+def reject(store: Tessera, emit: Any, **given: Any) -> None:
+    """End a task without landing it. Its branch is kept.
+
+    \b
+    Example:
+      tessera review reject fix-parser --message "We no longer need this."
+    """
+    _decide(store, emit, "reject", **given)
+
+
+def _decide(
+    store: Tessera,
+    emit: Any,
+    decision: Decision,
+    *,
+    task_id: str,
+    commit: str | None,
+    message: str | None,
+    comments: Sequence[re.Match[str]],
+) -> None:
+    from tessera.cli.review import lookup
+    from tessera.reviews.models import Comment, Verdict
+
+    pending = lookup.of_task(store, task_id)
+    pending.require_commit(commit)
+    lines = tuple(Comment(match[1], int(match[2]), match[3]) for match in comments)
+    emit(pending.decide(store, Verdict(decision, message or "", lines)))

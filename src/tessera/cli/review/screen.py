@@ -1,0 +1,155 @@
+"""The review screen of `tessera top`: scroll through a diff, comment on its lines, and decide."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import click
+from rich.console import Console, Group
+from rich.text import Text
+
+from tessera.cli.common import render
+from tessera.cli.monitoring.terminal_keys import Keys
+from tessera.cli.monitoring.top_screen import Window
+from tessera.cli.review import views
+from tessera.core.errors import TesseraError
+from tessera.core.safe_text import visible
+from tessera.reviews import display
+from tessera.reviews.models import APPROVE, REJECT, REQUEST_CHANGES, Comment, Decision, Verdict
+
+if TYPE_CHECKING:
+    from tessera.cli.review.lookup import Pending
+    from tessera.library import Tessera
+
+KEY_SECONDS: Final = 0.25  # the longest time until a resize is noticed
+_DECISIONS: Final[dict[str, Decision]] = {"a": APPROVE, "r": REQUEST_CHANGES, "x": REJECT}
+_CURSOR: Final = "> "
+
+
+class ReviewScreen:
+    """One open review, with the comments that the user has written but not yet sent."""
+
+    def __init__(self, store: Tessera, pending: Pending, console: Console) -> None:
+        self.pending = pending
+        self._store = store
+        self._console = console
+        self._window = Window()
+        self._drafts: dict[tuple[str, int], Comment] = {}
+        self._lines: list[tuple[Text, views.Row]] = []  # a long row is wrapped, so that nothing is hidden
+        self._cursor = self._first = 0
+        self._message = ""
+
+    def run(self) -> str:
+        """Show the review until the user leaves it. Return a message about the verdict, if there is one."""
+        while key := self._watch():
+            with suppress(KeyboardInterrupt, EOFError):  # return to the diff
+                try:
+                    if key == "c":
+                        self._comment()
+                    elif message := self._decide(_DECISIONS[key]):
+                        return message
+                except TesseraError as error:
+                    self._message = f"{error.code}: {error.detail}"
+        return ""
+
+    def _watch(self) -> str:
+        """Scroll until a key needs the terminal's normal screen, and return that key. Return "" to leave."""
+        with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
+            size, is_drawn = None, False
+            while True:
+                if size != self._console.size:
+                    size, is_drawn = self._console.size, False
+                    self._lay_out()
+                if not is_drawn and not keys.has_more:
+                    self._draw()
+                    is_drawn = True
+                key = keys.press(KEY_SECONDS)
+                if key in ("q", "back"):
+                    return ""
+                if key:
+                    self._message, is_drawn = "", False
+                if key in _DECISIONS or (key == "c" and self._row.line):
+                    return key
+                self._move(key)
+
+    @property
+    def _row(self) -> views.Row:
+        return self._lines[self._cursor][1]
+
+    def _lay_out(self) -> None:
+        width, self._lines = max(1, self._console.width - len(_CURSOR)), []
+        for row in views.rows(self.pending.review, list(self._drafts.values())):
+            text = Text.assemble(*row.parts)
+            pieces = [text] if text.cell_len <= width else text.wrap(self._console, width, overflow="fold")
+            self._lines += [(piece, row) for piece in pieces]
+        self._move("")
+
+    def _move(self, key: str) -> None:
+        cursor, room = self._cursor, self._window.room
+        steps = {
+            "up": -1,
+            "down": 1,
+            "page up": -room,
+            "page down": room,
+            "g": -cursor,
+            "G": len(self._lines),
+        }
+        if key in ("n", "p"):
+            ahead = range(cursor + 1, len(self._lines)) if key == "n" else range(cursor - 1, -1, -1)
+            cursor = self._first = next(
+                (index for index in ahead if self._lines[index][1].starts_file), cursor
+            )
+        self._cursor = max(0, min(cursor + steps.get(key, 0), len(self._lines) - 1))
+
+    def _draw(self) -> None:
+        window, review, console = self._window, self.pending.review, self._console
+        position = f"{self._cursor + 1}/{len(self._lines)}"
+        head = (
+            f"Review of {review.short_commit}  {position}  {display.one_line(self._row.file or review.title)}"
+        )
+        window.head = Text(head, "bold", no_wrap=True, overflow="ellipsis")
+        comment = "c comment  " if self._row.line else ""
+        keys = f"Up/Down  n/p file  {comment}a approve  r request changes  x reject  q back"
+        message = f"{visible(self._message)}\n" if self._message else ""
+        window.foot = Text.assemble((message, "yellow"), (keys, "bold"))
+        room = max(1, console.height - 1 - len(window.foot.wrap(console, console.width)))
+        self._first = max(min(self._first, self._cursor, len(self._lines) - room), self._cursor - room + 1, 0)
+        shown = enumerate(self._lines[self._first : self._first + room], self._first)
+        window.body = Group(
+            *(
+                Text.assemble((_CURSOR, "bold") if index == self._cursor else "  ", text)
+                for index, (text, _) in shown
+            )
+        )
+        console.update_screen(window)
+
+    def _comment(self) -> None:
+        row = self._row
+        assert row.line is not None
+        self._console.print(Text.assemble(*row.parts))
+        place = Comment(row.file, row.line, "").place
+        if text := _input(f"Comment on {place} (leave empty for none): "):
+            self._drafts[row.file, row.line] = Comment(row.file, row.line, text)
+        else:
+            self._drafts.pop((row.file, row.line), None)
+
+    def _decide(self, decision: Decision) -> str:
+        review, drafts = self.pending.review, tuple(self._drafts.values())
+        click.echo(f"{display.one_line(review.title)}, commit {review.short_commit}. Ctrl-C goes back.")
+        comment = "" if decision == APPROVE else _input("Comment on the whole change: ")
+        if decision != REQUEST_CHANGES:
+            action = "Approve" if decision == APPROVE else "Reject, which ends the task"
+            unsent = " The agent will not see your line comments." if drafts else ""
+            if _input(f"{action}?{unsent} [y/N] ").lower() not in ("y", "yes"):
+                return ""
+        return (
+            render.view(self.pending.decide(self._store, Verdict(decision, comment, drafts))).plain().strip()
+        )
+
+
+def _input(prompt: str) -> str:
+    import readline  # noqa: F401 - `input` edits lines with it
+
+    return input(prompt).strip()

@@ -1,0 +1,149 @@
+"""Lay out a review as lines: the facts, the reviewer agent's verdict, and the diff with its comments."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from tessera.cli.common import text_layout
+from tessera.cli.common.text_layout import Renderable, Text, view
+from tessera.cli.review.lookup import Decided, Entries, Pending
+from tessera.reviews import display
+from tessera.reviews.diffs import File
+from tessera.reviews.models import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
+
+_STYLES: Final = {"added": "green", "removed": "red", "hunk": "cyan", "note": "dim", "context": ""}
+_ESCAPE_STYLE: Final = "bold reverse"
+_NUMBER_WIDTH: Final = 5
+_EFFECTS: Final = {
+    APPROVE: "It lands once it passes the check.",
+    REJECT: "It will not land.",
+    REQUEST_CHANGES: "The task goes back to its agent.",
+}
+
+
+class Row(NamedTuple):
+    """A line of output. If it shows code, `file` and `line` say where a comment on it belongs."""
+
+    parts: tuple[tuple[str, str], ...]  # each text with its style
+    file: str = ""
+    line: int | None = None
+    starts_file: bool = False
+
+
+def rows(review: Review, drafts: Sequence[Comment] = ()) -> Iterator[Row]:
+    """Yield all lines of a review. `drafts` are the user's own comments."""
+    diff, verdict = review.diff, review.verdict
+    yield from _text(display.one_line(review.title), "bold")
+    yield from _text(f"{review.branch} into {review.into}, commit {review.short_commit}, {diff.size}")
+    warning = diff.truncation and f"{diff.truncation} In the repository, run: {review.git_command}"
+    includes = "\n".join(map(display.one_line, review.includes))
+    for heading, text, style in (
+        (warning, "", "bold yellow"),
+        (review.escalation and f"You decide. {review.escalation}", "", "yellow"),
+        (includes and "The diff includes unlanded work of other tasks:", includes, "yellow"),
+        (review.summary and "The author's summary:", review.summary, "bold"),
+    ):
+        if heading:
+            yield from (Row(()), *_text(heading, style), *_text(text, indent="  | "))
+    comments = [(review.reviewer, comment) for comment in (verdict.comments if verdict else ())]
+    if verdict is not None:
+        yield Row(())
+        yield from _text(f"The reviewer {review.reviewer} {verdict.verb}:", "bold")
+        yield from _text(verdict.comment, indent="  | ")
+        for comment in verdict.comments:
+            yield from _text(f"{comment.place}: {comment.text}", indent="  | ")
+    comments += [("you", comment) for comment in drafts]
+    for file in diff.files:
+        yield from _file(file, [(name, comment) for name, comment in comments if comment.file == file.path])
+    if warning:
+        yield from (Row(()), *_text(warning, "bold yellow"))
+
+
+def document(pending: Pending) -> dict[str, Any]:
+    """Return the output of `tessera review show --json`."""
+    review, diff = pending.review, pending.review.diff
+    shown = (
+        "title",
+        "commit",
+        "branch",
+        "into",
+        "onto",
+        "summary",
+        "includes",
+        "reviewer",
+        "verdict",
+        "escalation",
+    )
+    fields = (
+        "path",
+        "old_path",
+        "old_mode",
+        "new_mode",
+        "is_binary",
+        "is_omitted",
+        "added",
+        "removed",
+        "patch",
+    )
+    return {
+        "task_id": pending.task_id,
+        "question_id": pending.question.question_id,
+        **{name: getattr(review, name) for name in shown},
+        "is_truncated": bool(diff.truncation),
+        "file_count": diff.file_count,
+        "files": [{name: getattr(file, name) for name in fields} for file in diff.files],
+    }
+
+
+def _file(file: File, comments: Sequence[tuple[str, Comment]]) -> Iterator[Row]:
+    remarks = "".join(f"  ({remark})" for remark in file.remarks)
+    yield Row(())
+    heading = display.one_line(f"=== {file.path}  +{file.added} -{file.removed}{remarks}")
+    yield Row(((heading, "bold"),), file.path, starts_file=True)
+    for line in file.lines():
+        numbers = f"{line.old or '':>{_NUMBER_WIDTH}} {line.new or '':>{_NUMBER_WIDTH}} "
+        style = _STYLES[line.kind]
+        yield Row(((numbers, "dim"), (line.sign, style), *_parts(line.text, style)), file.path, line.number)
+        for name, comment in comments:
+            if comment.line == line.number:
+                yield from _text(f"{name}: {comment.text}", "yellow", " " * 2 * _NUMBER_WIDTH + "» ")
+
+
+def _text(text: str, style: str = "", indent: str = "") -> Iterator[Row]:
+    for line in text.split("\n") if text else ():
+        yield Row(((indent, style), *_parts(line, style)))
+
+
+def _parts(text: str, style: str) -> Iterator[tuple[str, str]]:
+    for part, is_escape in display.segments(text):
+        yield part.replace("\t", " " * display.TAB_WIDTH), _ESCAPE_STYLE if is_escape else style
+
+
+@view
+def _pending(pending: Pending) -> Renderable:
+    target = f"{shlex.quote(pending.task_id)} --commit {pending.review.short_commit}"
+    commands = (
+        f"\nTo approve: tessera review approve {target}"
+        f"\nTo request changes: tessera review request-changes {target} --comment FILE:LINE:TEXT"
+        f"\nTo reject: tessera review reject {target}"
+    )
+    parts = [part for row in rows(pending.review) for part in (*row.parts, ("\n", ""))]
+    return Text.assemble(*parts, (commands, ""))
+
+
+@view
+def _entries(entries: Entries) -> Renderable:
+    cells = (
+        (each.task_id, each.queue, text_layout.moment(each.asked_at), each.summary)
+        for each in entries.reviews
+    )
+    return text_layout.table("task, queue, since, change", cells, none="Nothing is waiting for a review.")
+
+
+@view
+def _decided(decided: Decided) -> Renderable:
+    verdict = decided.verdict
+    title = display.one_line(decided.title)
+    return Text(f"{verdict.verb.capitalize()}: {title} ({decided.commit[:12]}). {_EFFECTS[verdict.decision]}")

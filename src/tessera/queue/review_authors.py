@@ -1,0 +1,76 @@
+"""Keep the author of a change from deciding on its review, whichever interface the answer comes through.
+
+The schema of a review's question names the tasks that wrote the change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+import msgspec
+
+from tessera.access.grants import Caller
+from tessera.core.errors import Forbidden
+from tessera.core.names import EVENT_TYPES
+from tessera.core.states import DONE
+from tessera.queue import event_search, tasks
+from tessera.queue.rows import EventRow, TaskRow
+from tessera.storage.port import Transaction
+
+EVENTS_SCANNED_MAX: Final = 10_000  # from the time at which a task was submitted
+_TAG: Final = "review-of "
+
+
+def tag(task_ids: Iterable[str]) -> str:
+    """Return the `$comment` for the schema of a review of these tasks' work."""
+    return _TAG + " ".join(task_ids)
+
+
+def named_in(schema: Any) -> list[str]:
+    """Return the task ids in the decoded schema of a review. Other schemas have none."""
+    comment = schema.get("$comment") if isinstance(schema, dict) else None
+    return comment.split()[1:] if isinstance(comment, str) and comment.startswith(_TAG) else []
+
+
+def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow, schema: str) -> None:
+    """Raise `Forbidden` if a task is parked for a review, and the caller or `worker` may be the author."""
+    if _TAG not in schema or not (task_ids := named_in(msgspec.json.decode(schema))):
+        return
+    if caller.is_agent:
+        raise Forbidden(
+            "an agent cannot decide on a review, and this command runs in an agent's environment or worktree",
+            next="A person must decide, in a terminal in their own checkout or in the web UI.",
+        )
+    if caller.key_id is None and worker is None:
+        return
+    for key_id, name in _authors(tx, parked, task_ids):
+        if key_id is not None and key_id == caller.key_id:
+            raise Forbidden(
+                "this API key submitted the change, so it cannot decide on its review",
+                next="Use a key that no agent has: `tessera keys issue` creates one.",
+            )
+        if name is not None and name == worker:
+            raise Forbidden("this worker wrote the change, so it cannot decide on its review")
+
+
+def _authors(
+    tx: Transaction, parked: TaskRow, task_ids: list[str]
+) -> Iterator[tuple[str | None, str | None]]:
+    """Yield the API key and the worker that submitted each task.
+
+    Only the event log has the key. Once retention has removed the event, the lander's key is assumed.
+    """
+    last = tx.one("last_seq").value or 0
+    for task in tasks.tasks_by_id(tx, task_ids).values():
+        if task.state != DONE:
+            continue
+        first = event_search.first_event_at(tx, task.updated_at, last)
+        until = first + EVENTS_SCANNED_MAX
+        events: list[EventRow] = tx.all(
+            "events_of_task", first=first, until=until, task_id=task.task_id, limit=EVENTS_SCANNED_MAX
+        )
+        submitted = [
+            (event.key_id, event.worker) for event in events if EVENT_TYPES[event.type] == "submitted"
+        ]
+        yield from submitted or [(parked.parked_by, None)]

@@ -1,0 +1,114 @@
+"""A review of one commit, and the verdicts of its reviewers."""
+
+from __future__ import annotations
+
+from typing import Any, Final, Literal
+
+import msgspec
+from msgspec import Struct
+
+from tessera.core.errors import InvalidRequest
+from tessera.reviews import diffs
+from tessera.reviews.display import one_line
+
+CHECKPOINT_KEY: Final = "review"  # in the checkpoint of a landing
+APPROVE: Final = "approve"
+REJECT: Final = "reject"
+REQUEST_CHANGES: Final = "request-changes"
+COMMENTS_MAX: Final = 100
+COMMENT_CHARS_MAX: Final = 4_000
+COMMIT_CHARS_SHOWN: Final = 12
+
+Decision = Literal["approve", "reject", "request-changes"]
+
+
+class Comment(Struct, frozen=True):
+    """A comment on a line. A negative `line` names a removed line by its number in the old file."""
+
+    file: str
+    line: int
+    text: str
+
+    @property
+    def place(self) -> str:
+        """The file and line, such as "parser.py:12"."""
+        return f"{one_line(self.file)}:{abs(self.line)}{' (removed line)' if self.line < 0 else ''}"
+
+
+class Verdict(Struct, frozen=True):
+    """A reviewer's decision, with its reasons."""
+
+    decision: Decision
+    comment: str = ""
+    comments: tuple[Comment, ...] = ()
+
+    @property
+    def verb(self) -> str:
+        """The decision as it follows a reviewer's name, such as "requested changes"."""
+        return {APPROVE: "approved", REJECT: "rejected", REQUEST_CHANGES: "requested changes"}[self.decision]
+
+    @property
+    def has_reasons(self) -> bool:
+        """True if the verdict has a comment of either kind."""
+        return bool(self.comment.strip() or self.comments)
+
+    def validate(self, diff: diffs.Diff) -> None:
+        """Raise `InvalidRequest` if a comment is not on a line of the diff, or a reason is missing."""
+        if self.decision == REQUEST_CHANGES and not self.has_reasons:
+            raise InvalidRequest("a request for changes needs a comment: say what the agent should change")
+        for comment in self.comments:
+            if (file := diff.file(comment.file)) is None:
+                if len(diff.files) == diff.file_count:
+                    raise InvalidRequest(
+                        f"cannot comment on {comment.place}: the diff does not change that file"
+                    )
+            elif not file.is_omitted and all(line.number != comment.line for line in file.lines()):
+                raise InvalidRequest(
+                    f"cannot comment on {comment.place}: the diff does not show that line. Use a number of"
+                    " the new file, or a removed line's old number with a minus sign"
+                )
+
+
+class Review(Struct, frozen=True, omit_defaults=True):
+    """The state of a commit's review. It is kept in the checkpoint of the commit's landing."""
+
+    commit: str
+    branch: str
+    title: str
+    into: str  # the target branch
+    onto: str  # the target's commit that the diff starts from
+    digest: str  # of the complete diff
+    packed_diff: str
+    authors: tuple[str, ...]  # the ids of the user's task and of the tasks that have continued it
+    summary: str = ""  # by the author
+    includes: tuple[str, ...] = ()  # the subjects of other tasks' unlanded commits, which the diff covers
+    is_repeat: bool = False  # a person may have seen an earlier diff of this task
+    reviewer: str = ""  # the agent's program and model
+    verdict: Verdict | None = None  # the agent's
+    failures: int = 0  # of the agent
+    escalation: str = ""  # why a person decides in place of the agent
+    was_asked: bool = False  # a person has to decide, even if the settings change
+    approvers: tuple[str, ...] = ()  # set once the commit may land
+
+    @property
+    def diff(self) -> diffs.Diff:
+        """The changes that would land. They are decompressed on each access."""
+        return diffs.unpack(self.packed_diff)
+
+    @property
+    def short_commit(self) -> str:
+        """The abbreviated id of the commit."""
+        return self.commit[:COMMIT_CHARS_SHOWN]
+
+    @property
+    def git_command(self) -> str:
+        """The command that shows the branch's complete changes in the repository."""
+        return f"git diff {self.onto[:COMMIT_CHARS_SHOWN]}...{self.short_commit}"
+
+
+def review_in(checkpoint: Any) -> Review | None:
+    """Return the review in a landing's decoded checkpoint, or None if there is none."""
+    try:
+        return msgspec.convert(checkpoint[CHECKPOINT_KEY], Review)
+    except (KeyError, TypeError, msgspec.ValidationError):
+        return None

@@ -1,0 +1,55 @@
+"""Create a worktree whose files are never saved, and start a read-only agent in it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tessera.swarm.config import Agents
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.read_only.agent import Agent, CommandAgent
+from tessera.swarm.runners.choices import choices_of
+from tessera.swarm.runners.task_costs import TaskBudget
+from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.wake.processes import started
+
+
+@contextmanager
+def worktree_at(workspaces: Workspaces, commit: str, prefix: str, suffix: str = "") -> Iterator[Worktree]:
+    """Yield a new worktree, and discard it afterwards. First discard those of killed processes.
+
+    Its name is `prefix`, this process's id and `suffix`. May raise `GitError` or `OSError`.
+    """
+    repository, name = workspaces.repository, f"{prefix}{os.getpid()}{suffix}"
+    for old in repository.worktrees.all():
+        pid = old.name.removeprefix(prefix).partition(".")[0]
+        if old.name.startswith(prefix) and (old.name == name or started(int(pid)) is None):
+            _discard(workspaces, old)
+    repository.clone.import_commit(commit)
+    worktree = repository.worktrees.add(name, commit)
+    try:
+        yield worktree
+    finally:
+        _discard(workspaces, worktree)
+
+
+def start_agent(
+    block: Agents, workspaces: Workspaces, worktree: Worktree, scratch: Path, say: Callable[[str], object]
+) -> Agent:
+    """Start a block's program or command. Raise `AgentError` if that fails.
+
+    `scratch` is a directory for temporary files, and `say` receives the agent's progress.
+    """
+    choice = choices_of(block)[0]
+    if block.program is None:
+        return CommandAgent(choice, workspaces, worktree)
+    from tessera.swarm.read_only.acp_agent import AcpAgent  # deferred: its SDK takes a second to load
+
+    return AcpAgent(choice, TaskBudget(block.task_usd, block.task_tokens), workspaces, worktree, scratch, say)
+
+
+def _discard(workspaces: Workspaces, worktree: Worktree) -> None:
+    workspaces.release(worktree)
+    workspaces.repository.worktrees.discard(worktree)

@@ -1,0 +1,30 @@
+"""Turn a verdict into the text that the author gets."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tessera.reviews.diffs import Diff
+from tessera.reviews.display import revealed
+from tessera.reviews.models import Comment, Verdict
+
+QUOTED_LINES: Final = 3  # the commented line and those before it
+QUOTED_CHARS_MAX: Final = 300  # of one line
+
+
+def text_of(verdict: Verdict, reviewer: str, diff: Diff) -> str:
+    """Return a verdict's comments, each with its file, its line and the code that it refers to."""
+    if not verdict.has_reasons:
+        return f"{reviewer} {verdict.verb} without a comment."
+    paragraphs = [verdict.comment.strip(), *(_quoted(comment, diff) for comment in verdict.comments)]
+    return f"{reviewer} {verdict.verb}.\n\n" + "\n\n".join(filter(None, paragraphs))
+
+
+def _quoted(comment: Comment, diff: Diff) -> str:
+    file, quote = diff.file(comment.file), list[str]()
+    for line in file.lines() if file else ():
+        code = f"> {line.sign}{revealed(line.text[:QUOTED_CHARS_MAX])}"
+        quote = [] if line.kind == "hunk" else [*quote, code][-QUOTED_LINES:]
+        if line.number == comment.line:
+            return "\n".join([f"{comment.place}:", *quote, comment.text.strip()])
+    return f"{comment.place}:\n{comment.text.strip()}"

@@ -1,0 +1,44 @@
+"""Keep a branch from configuring or instructing the agent that reviews it.
+
+Agents' settings and instructions are removed even if the branch has not changed them, because they can
+import, link to or run files that it has. The prompt quotes the target's instructions instead.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from tessera.core import untrusted_files
+from tessera.swarm.git.command import Git
+from tessera.swarm.git.worktree import Worktree
+
+CONVENTIONS_CHARS_MAX: Final = 20_000
+_AGENT_FILES: Final = re.compile(
+    r"\.(agents|claude|codex|cursor|gemini|opencode|qwen|env|mcp\.json|cursorrules|(gemini|qwen)ignore)"
+    r"|(agents?|claude|context|gemini|qwen)(\.(local|override))?\.md|opencode\.jsonc?",
+    re.IGNORECASE,
+)
+_WORD: Final = re.compile(r"""[^\s'";|&<>()=]+""")
+
+
+def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) -> None:
+    """Remove agents' files from a worktree at `merged`, and undo changes to files that `command` names."""
+    words = {os.path.normpath(word) for word in _WORD.findall(command)}
+    named = {*words, *(str(parent) for word in words for parent in Path(word).parents)}  # may become a link
+    for name in sorted(named.intersection(git.changed_files(onto, merged))):
+        untrusted_files.remove(worktree.path, name)
+        if git.succeeds("cat-file", "-e", f"{onto}:{name}"):
+            worktree.git.run("checkout", "--quiet", onto, "--", f":(literal){name}")
+    for parent, directories, files in os.walk(worktree.path):
+        for name in filter(_AGENT_FILES.fullmatch, (*directories, *files)):
+            untrusted_files.remove(worktree.path, Path(parent, name).relative_to(worktree.path))
+
+
+def conventions(git: Git, commit: str) -> str:
+    """Return the instructions for agents at the root of a commit."""
+    entries = map(str.split, git.fields("ls-tree", "-z", commit, "--", "AGENTS.md", "CLAUDE.md"))
+    blobs = dict.fromkeys(blob for mode, _, blob, _ in entries if mode.startswith("100"))
+    return "\n\n".join(git.text("cat-file", "blob", blob) for blob in blobs)[:CONVENTIONS_CHARS_MAX]

@@ -1,0 +1,47 @@
+"""Load the review stage only for the landings that need it."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from tessera.reviews.models import review_in
+
+if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
+    from tessera.library import Tessera
+    from tessera.swarm.landing.destinations import Destination
+    from tessera.swarm.landing.outcomes import Outcome
+    from tessera.swarm.landing.pipeline import Candidate, Stage
+    from tessera.swarm.spec import WorkerSpec
+    from tessera.swarm.workspace.workspaces import Workspaces
+
+
+def review_stage(
+    spec: WorkerSpec,
+    store: Tessera,
+    workspaces: Workspaces,
+    destination: Destination,
+    say: Callable[[str], object],
+    runtime: Runtime,
+) -> Stage:
+    """Return the review stage.
+
+    Without `[review]`, it still applies to a landing whose review has begun, so that a lander with other
+    settings cannot land what a person has rejected.
+    """
+    loaded: list[Stage] = []
+    loading = threading.Lock()
+
+    def stage(candidate: Candidate) -> Outcome | None:
+        if not (spec.review.person or spec.review.agent or review_in(candidate.context.handover.checkpoint)):
+            return None
+        with loading:
+            if not loaded:
+                from tessera.swarm.review.stage import ReviewStage
+
+                loaded.append(ReviewStage(spec, store, workspaces, destination, say, runtime))
+        return loaded[0](candidate)
+
+    return stage

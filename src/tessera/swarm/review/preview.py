@@ -1,0 +1,97 @@
+"""Merge a branch as the merge queue would, so that reviewers see exactly what would land."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from tessera.core.runtime import Runtime
+from tessera.reviews import diffs
+from tessera.reviews.models import Review
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git import provenance
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.git.worktrees import REVIEW_WORKTREE
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.history import History
+from tessera.swarm.landing.outcomes import NeedsChanges
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.read_only import throwaway
+from tessera.swarm.runners.commit_message import summary_of
+from tessera.swarm.runners.work import Cause, fitted
+from tessera.swarm.workspace.workspaces import Workspaces
+
+# With the reviewer agent's verdict, these keep a review below 58 KiB.
+PACKED_DIFF_CHARS_MAX: Final = 40_000
+SUMMARY_BYTES_MAX: Final = 2_000
+AUTHORS_CHARS_MAX: Final = 3_000
+INCLUDES_MAX: Final = 10
+
+
+@dataclass(frozen=True)
+class Preview:
+    """A branch that is merged into the target in a throwaway worktree."""
+
+    worktree: Worktree
+    merged: str  # the commit
+    diff: diffs.Diff  # complete, unlike the one in `review`
+    review: Review  # on which nobody has decided yet
+
+
+@contextmanager
+def merged(
+    workspaces: Workspaces, candidate: Candidate, onto: str, say: Callable[[str], object], runtime: Runtime
+) -> Iterator[Preview | NeedsChanges]:
+    """Yield the result of merging a branch into the commit `onto`, or why it does not fit.
+
+    Raise `Blocked` if no worktree can be created.
+    """
+    repository = workspaces.repository
+    with ExitStack() as cleanup:
+        try:
+            new = throwaway.worktree_at(workspaces, onto, REVIEW_WORKTREE, runtime.new_id("."))
+            worktree = cleanup.enter_context(new)
+        except (GitError, OSError) as error:
+            raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error
+        tip = History(repository, say, may_sign=False).add(worktree, onto, candidate)
+        if isinstance(tip, NeedsChanges):
+            yield tip
+            return
+        git, work = repository.clone.git, candidate.work
+        output = git.run("diff-tree", *diffs.GIT_OPTIONS, onto, tip)
+        diff = diffs.parse(output)
+        unlanded = [c for c in work.includes if not provenance.landed_as(git, c, onto, *work.bases)]
+        includes = [
+            fitted(git.text("log", "-1", "--format=%h %s", c, "--"), 100) for c in unlanded[:INCLUDES_MAX]
+        ]
+        if len(unlanded) > INCLUDES_MAX:
+            includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
+        review = Review(
+            commit=work.commit,
+            branch=work.branch,
+            title=candidate.title,
+            into=repository.target,
+            onto=onto,
+            digest=hashlib.sha256(output).hexdigest()[:16],
+            packed_diff=diffs.pack(diff, PACKED_DIFF_CHARS_MAX),
+            authors=_authors(candidate, has_others=bool(unlanded)),
+            summary=fitted(summary_of(str(candidate.output.get("answer") or "")), SUMMARY_BYTES_MAX),
+            includes=tuple(includes),
+            is_repeat=any(cause != Cause.REVIEWER for cause in candidate.causes),
+        )
+        yield Preview(worktree, tip, diff, review)
+
+
+def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
+    """Return the id of the user's task, followed by those of the other tasks that wrote the change."""
+    lineage = tasks.lineage_of(candidate.context.store, candidate.task)
+    others = [task_id for task in lineage if has_others for task_id in (*task.children, *task.depends_on)]
+    own = (tasks.attempts_of(candidate.task)[0], candidate.task.task_id, *(task.task_id for task in lineage))
+    authors = list(dict.fromkeys((*own, *others)))
+    while len('","'.join(authors)) > AUTHORS_CHARS_MAX:
+        authors.pop()
+    return tuple(authors)

@@ -1,0 +1,206 @@
+"""Ask the reviewer agent for its verdict on a commit."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from tessera.core import untrusted_files
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.core.timestamps import rfc3339
+from tessera.library import Tessera
+from tessera.reviews.models import Verdict
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.config import Agents
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.read_only import throwaway
+from tessera.swarm.read_only.agent import Agent, AgentError, CannotRun, OverBudget
+from tessera.swarm.review import isolation, prompt
+from tessera.swarm.review.preview import Preview
+from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners.agent_limits.accounts import Accounts
+from tessera.swarm.runners.agent_limits.approvals import Approvals
+from tessera.swarm.runners.agent_limits.queue_budgets import QueueBudget
+from tessera.swarm.runners.choices import choices_of
+from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX, SCRATCH_PREFIX
+from tessera.swarm.runners.task_costs import ModelJob
+from tessera.swarm.runners.usage_limits import is_limit, paused_until
+from tessera.swarm.runners.work import Cause, split_brief
+from tessera.swarm.sandbox.sandbox import SandboxUnavailable
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.worker import Context
+
+ANSWERS_MAX: Final = 3  # including the first
+POLL_SECONDS: Final = 0.2
+USAGE_POLLS: Final = 10  # between two records of the usage
+BUDGET_WAIT_SECONDS: Final = 5.0
+
+
+class GaveUp(Exception):
+    """The agent gives no verdict, and another try is pointless. The message completes "The reviewer …"."""
+
+
+class Limited(Exception):
+    """The agent's account has reached its usage limit."""
+
+
+class Reviewer:
+    """Runs the reviewer agent, once for each commit.
+
+    Attributes:
+        name: The program and its model.
+    """
+
+    def __init__(
+        self,
+        block: Agents,
+        spec: WorkerSpec,
+        store: Tessera,
+        workspaces: Workspaces,
+        say: Callable[[str], object],
+        runtime: Runtime,
+    ) -> None:
+        choice = choices_of(block)[0]
+        self.name = str(choice)
+        self._account = choice.account
+        self._block = block
+        self._timeout_seconds = spec.review.timeout_seconds
+        self._workspaces = workspaces
+        self._say = say
+        self._runtime = runtime
+        self._accounts = Accounts(store, runtime)
+        approvals = Approvals(store, spec.name, say, runtime)
+        self._budgets = {
+            queue: QueueBudget(store, queue, budget, approvals, runtime)
+            for queue, budget in spec.budgets.items()
+        }
+
+    def seconds_until_available(self, queue: str) -> float:
+        """Return how long a paused account or a queue's spent budget delays a review, or 0."""
+        if seconds := self._accounts.paused().get(self._account):
+            return seconds
+        budget = self._budgets.get(queue)
+        return BUDGET_WAIT_SECONDS if budget and budget.is_exhausted(has_work=True) else 0
+
+    def review(self, candidate: Candidate, preview: Preview, save: Callable[[Verdict], object]) -> None:
+        """Run a new conversation, and call `save` as soon as it has a verdict.
+
+        Raises:
+            AgentError: The program failed, and may succeed next time.
+            Blocked: The program or its sandbox cannot start.
+            GaveUp: The time or the budget is spent, or the verdict stays unreadable.
+            Limited: The account is now paused.
+            Stopped: The worker is shutting down.
+        """
+        review_id = self._runtime.new_id("rv_")
+        try:
+            request = self._prepare(candidate, preview, review_id)
+            asyncio.run(self._run(candidate.context, preview, review_id, request, save))
+        except (CannotRun, SandboxUnavailable, OSError) as error:
+            raise Blocked(Kind.PROGRAM, f"the reviewer cannot start: {error}") from error
+        except OverBudget as error:
+            raise GaveUp("has spent its budget for one review") from error
+        except AgentError as error:
+            self._pause_if_limited(error)
+            raise
+
+    def _prepare(self, candidate: Candidate, preview: Preview, review_id: str) -> str:
+        """Prepare the worktree, and return the prompt. Setup does not run, because the branch controls it."""
+        git, worktree, onto = self._workspaces.repository.clone.git, preview.worktree, preview.review.onto
+        self._workspaces.adopt_sandbox()
+        worktree.reset(preview.merged)
+        worktree.configure(is_sandboxed=self._workspaces.sandbox is not None)
+        isolation.isolate(worktree, git, onto, preview.merged, self._block.runs)
+        if preview.diff.limited(prompt.DIFF_CHARS_MAX).truncation:
+            untrusted_files.remove(worktree.path, prompt.DIFF_FILE)
+            untrusted_files.write(worktree.path, prompt.DIFF_FILE, prompt.numbered(preview.diff).encode())
+        brief = split_brief(candidate.task.brief)[0]
+        returns = (
+            split_brief(task.brief)[1] for task in tasks.lineage_of(candidate.context.store, candidate.task)
+        )
+        reviewed = [each for each in returns if each and {*each.causes[-1:]} & {Cause.PERSON, Cause.REVIEWER}]
+        return prompt.first(
+            review_id,
+            preview.review,
+            preview.diff,
+            preamble=self._block.prompt,
+            task=task_prompt.text_of(brief),
+            conventions=isolation.conventions(git, onto),
+            earlier=list(dict.fromkeys(each.why for each in reviewed)),
+        )
+
+    async def _run(
+        self,
+        context: Context,
+        preview: Preview,
+        review_id: str,
+        request: str,
+        save: Callable[[Verdict], object],
+    ) -> None:
+        def report(line: str) -> None:
+            context.progress(f"{self.name} is reviewing: {line.strip()}"[:PROGRESS_CHARS_MAX])
+
+        with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
+            context.progress(f"{self.name} is reviewing")
+            agent = throwaway.start_agent(self._block, self._workspaces, preview.worktree, scratch, report)
+            jobs, status = _Jobs(context, agent), "incomplete"
+            conversation = asyncio.ensure_future(_converse(agent, review_id, request))
+            try:
+                await self._wait(conversation, context, jobs)
+                save(conversation.result())
+                status = "completed"
+            finally:
+                conversation.cancel()
+                await asyncio.gather(conversation, return_exceptions=True)
+                await agent.close()
+                jobs.note(status)
+
+    async def _wait(self, conversation: asyncio.Future[Verdict], context: Context, jobs: _Jobs) -> None:
+        deadline_us, polls = self._runtime.elapsed_us() + self._timeout_seconds * SECOND_US, 0
+        while not (await asyncio.wait({conversation}, timeout=POLL_SECONDS))[0]:
+            context.check()
+            if self._runtime.elapsed_us() >= deadline_us:
+                raise GaveUp(f"did not finish within {self._timeout_seconds:g} seconds")
+            if (polls := polls + 1) % USAGE_POLLS == 0:
+                await asyncio.to_thread(jobs.note, "in_progress")
+
+    def _pause_if_limited(self, error: AgentError) -> None:
+        now_us = self._runtime.now_us()
+        if not error.may_be_limit or (until_us := paused_until(str(error), error.limit, now_us)) is None:
+            return
+        if self._accounts.pause(self._account, (until_us - now_us) / SECOND_US, str(error)):
+            self._say(
+                f"the reviewer has reached its account's usage limit: {error}\n"
+                f"Reviews wait until {rfc3339(until_us)[:16]} UTC. This does not count as a failure."
+            )
+        raise Limited from error
+
+
+class _Jobs:
+    """Records each run of an agent as a model job of the landing."""
+
+    def __init__(self, context: Context, agent: Agent) -> None:
+        self._context = context
+        self._agent = agent
+        self._jobs: dict[str, ModelJob] = {}  # by session
+
+    def note(self, status: str) -> None:
+        for run in self._agent.runs:
+            self._jobs.setdefault(run.session, ModelJob(self._context)).note(run, status)
+
+
+async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
+    for _ in range(ANSWERS_MAX):
+        await agent.ask(request)
+        if is_limit(agent.answer):
+            raise AgentError(agent.answer)
+        try:
+            return prompt.verdict_in(review_id, agent.answer)
+        except ValueError as problem:
+            request = prompt.correction(review_id, str(problem))
+    raise GaveUp(f"gave no readable verdict in {ANSWERS_MAX} answers")

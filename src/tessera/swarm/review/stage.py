@@ -1,0 +1,219 @@
+"""The review stage: first the reviewer agent decides, then a person.
+
+The diff, the agent's verdict and the approvers are saved in the landing's checkpoint, and a person's verdict
+is the answer to the landing's question. A new commit has a new landing, and so inherits no approval.
+
+Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.core.runtime import Runtime
+from tessera.core.safe_text import shortened
+from tessera.library import Tessera
+from tessera.reviews import questions
+from tessera.reviews.models import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict, review_in
+from tessera.swarm import blockers
+from tessera.swarm.git import provenance
+from tessera.swarm.landing import checkpoint
+from tessera.swarm.landing.destinations import Destination
+from tessera.swarm.landing.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.read_only.agent import AgentError
+from tessera.swarm.review import feedback, preview
+from tessera.swarm.review.preview import Preview
+from tessera.swarm.review.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
+from tessera.swarm.runners.work import Cause, fitted
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.worker import Context
+
+FAILURES_MAX: Final = 3  # of the reviewer agent on one commit; then a person decides
+RETRY_SECONDS: Final = 10.0  # after each such failure
+ESCALATION_BYTES_MAX: Final = 600
+
+
+class ReviewStage:
+    """Lets a branch pass only if everyone whom `[review]` names has approved its commit."""
+
+    def __init__(
+        self,
+        spec: WorkerSpec,
+        store: Tessera,
+        workspaces: Workspaces,
+        destination: Destination,
+        say: Callable[[str], object],
+        runtime: Runtime,
+    ) -> None:
+        self._settings = spec.review
+        self._workspaces = workspaces
+        self._git = workspaces.repository.clone.git
+        self._destination = destination
+        self._say = say
+        self._runtime = runtime
+        self._slots = threading.Semaphore(spec.review.count)
+        self._checking_limits = threading.Lock()
+        self._fetching = threading.Lock()
+        block = spec.review.agent
+        self._reviewer = block and Reviewer(block, spec, store, workspaces, say, runtime)
+
+    def __call__(self, candidate: Candidate) -> Outcome | None:
+        """Return None if the commit is approved or has already landed. May raise `Blocked`."""
+        review, work = _saved(candidate), candidate.work
+        onto = self._target()
+        if provenance.landed_as(self._git, work.commit, onto, *work.bases):
+            return None
+        if review is not None and (objection := self._objection(candidate, review)):
+            return objection
+        if review is None or self._needs_agent(review) or not self._git.is_ancestor(review.onto, onto):
+            prepared = self._prepare(candidate, review)
+            if not isinstance(prepared, Review):
+                return prepared
+            review = prepared
+        return self._decide(candidate, review)
+
+    def _target(self) -> str:
+        """Return the commit to which the branch would be added."""
+        with self._fetching:
+            base = self._destination.base()
+        return base.tip if base.tip and self._workspaces.repository.uses_pull_requests else base.commit
+
+    def _needs_agent(self, review: Review) -> bool:
+        return self._reviewer is not None and not (review.verdict or review.escalation or review.approvers)
+
+    def _prepare(self, candidate: Candidate, saved: Review | None) -> Review | Outcome:
+        """Compute and save the diff, and run the reviewer agent unless it has seen exactly that diff."""
+        context = candidate.context
+        with self._slot(context):
+            if (saved is None or self._needs_agent(saved)) and (seconds := self._delay(candidate)):
+                return Postponed(seconds)
+            with preview.merged(self._workspaces, candidate, self._target(), self._say, self._runtime) as new:
+                if not isinstance(new, Preview):
+                    return new
+                review = new.review
+                if saved is not None and saved.digest == review.digest:
+                    review = replace(saved, onto=review.onto)
+                elif saved is not None:
+                    review = replace(review, failures=saved.failures, was_asked=saved.was_asked)
+                    review = replace(review, is_repeat=review.is_repeat or saved.was_asked)
+                _save(context, review)
+                return self._ask_agent(candidate, new, review) if self._needs_agent(review) else review
+
+    def _delay(self, candidate: Candidate) -> float:
+        with self._checking_limits:
+            return self._reviewer.seconds_until_available(candidate.task.queue) if self._reviewer else 0
+
+    @contextmanager
+    def _slot(self, context: Context) -> Iterator[None]:
+        context.progress("waiting for a reviewer")
+        while not self._slots.acquire(timeout=POLL_SECONDS):
+            context.check()
+        try:
+            yield
+        finally:
+            self._slots.release()
+
+    def _ask_agent(self, candidate: Candidate, new: Preview, review: Review) -> Review | Postponed:
+        assert self._reviewer is not None
+        context, review = candidate.context, replace(review, reviewer=self._reviewer.name)
+        try:
+            self._reviewer.review(
+                candidate, new, lambda verdict: _save(context, replace(review, verdict=verdict))
+            )
+        except Limited:
+            return Postponed(self._delay(candidate))
+        except GaveUp as reason:
+            _save(context, replace(review, escalation=f"The reviewer {reason}."))
+        except AgentError as error:
+            failures, cause = review.failures + 1, shortened(str(error), ESCALATION_BYTES_MAX)
+            if failures < FAILURES_MAX:
+                _save(context, replace(review, failures=failures))
+                blockers.resolve(context)
+                self._say(f"review failed (will be retried): {candidate.title}: {cause}")
+                return Postponed(RETRY_SECONDS * failures)
+            escalation = fitted(f"The reviewer failed {failures} times: {cause}", ESCALATION_BYTES_MAX)
+            _save(context, replace(review, escalation=escalation))
+        blockers.resolve(context)
+        return _saved(candidate) or review
+
+    def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
+        if review.approvers:
+            return None
+        verdict, rounds = review.verdict, candidate.causes.count(Cause.REVIEWER)
+        approvers = [f"{review.reviewer}, reviewer agent"] if verdict and verdict.decision == APPROVE else []
+        if verdict and not approvers and not review.was_asked:
+            if rounds < self._settings.rounds:
+                why = feedback.text_of(verdict, f"The reviewer {review.reviewer}", review.diff)
+                return NeedsChanges(why, Cause.REVIEWER)
+            escalation = f"The reviewer still requests changes after {rounds} round{'s' * (rounds != 1)}."
+            review = replace(review, escalation=escalation)
+        if approvers and not (self._settings.person or review.was_asked or Cause.PERSON in candidate.causes):
+            return self._approve(candidate, review, approvers)
+        return self._ask_person(candidate, review, approvers)
+
+    def _ask_person(self, candidate: Candidate, review: Review, approvers: list[str]) -> Outcome | None:
+        match _answer(candidate.context, review):
+            case (Verdict(decision="approve"), person):
+                return self._approve(candidate, review, [*approvers, person])
+        _save(candidate.context, replace(review, was_asked=True))
+        command = questions.command_for(review.authors[0])
+        notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"
+        return NeedsApproval(questions.text_for(review), questions.schema_for(review), notice)
+
+    def _objection(self, candidate: Candidate, review: Review) -> Refused | NeedsChanges | None:
+        """Return the outcome if a person has decided against the commit, whatever has changed since."""
+        answer = _answer(candidate.context, review) if review.was_asked else None
+        if answer is None or answer[0].decision == APPROVE:
+            return None
+        verdict, person = answer
+        why = feedback.text_of(verdict, person, review.diff)
+        if verdict.decision == REJECT:
+            self._say(f"rejected by {shortened(person, 100)}: {candidate.title}")
+            return Refused(review.branch, why)
+        if (
+            review.verdict and review.verdict.decision != APPROVE
+        ):  # the author has not seen these comments yet
+            why += "\n\n" + feedback.text_of(review.verdict, f"The reviewer {review.reviewer}", review.diff)
+        return NeedsChanges(why, Cause.PERSON)
+
+    def _approve(self, candidate: Candidate, review: Review, approvers: list[str]) -> None:
+        _save(candidate.context, replace(review, approvers=tuple(approvers)))
+        self._say(f"approved by {shortened(' and '.join(approvers), 300)}: {candidate.title}")
+
+
+def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
+    """Return a person's verdict on exactly this commit and diff, with the person's name."""
+    schema = questions.schema_for(review)
+    for asked in reversed(context.store.questions(context.lease.task_id, limit=PAGE_MAX).questions):
+        if asked.answer_schema == schema and asked.answered_at is not None:
+            return questions.verdict_in(asked.answer), asked.answered_by or "the store's owner"
+    return None
+
+
+def _save(context: Context, review: Review) -> None:
+    checkpoint.save(context, CHECKPOINT_KEY, review)
+
+
+def _saved(candidate: Candidate) -> Review | None:
+    """Return the review of the candidate's commit. A requeued landing takes it over from its predecessor."""
+    context = candidate.context
+    store, own_id = context.store, context.lease.task_id
+    task_id: str | None = own_id
+    with suppress(NotFound):  # retention has removed the predecessor
+        while task_id is not None:
+            review = review_in(store.handover(task_id).checkpoint)
+            if review is not None and review.commit == candidate.work.commit:
+                if task_id != own_id:
+                    _save(context, review)
+                return review
+            task_id = store.task(task_id).requeued_from
+    return None

@@ -1,0 +1,63 @@
+"""Put a review into a store as a lander would, without a repository."""
+
+from __future__ import annotations
+
+import msgspec
+
+from tessera.library import Tessera
+from tessera.reviews import diffs, questions
+from tessera.reviews.models import CHECKPOINT_KEY, Comment, Review, Verdict
+
+COMMIT = "5d1c0e7b9a3f48c2a6e1d40b7f92c83e6a5b1f04"
+_PATCH = """\
+@@ -10,5 +10,7 @@ def parse(text):
+     lines = text.splitlines()
+-    header = lines[0]
++    if not lines:
++        return Table([], [])  # <script>alert(1)</script> \u202e\x1b[2K
++    header = lines[0].strip()
+     columns = header.split(",")
+     rows = [line.split(",") for line in lines[1:]]
+     return Table(columns, rows)
+"""
+FILES = (
+    diffs.File("src/parser.py", added=3, removed=1, patch=_PATCH),
+    diffs.File("docs/<b>logo.png", old_mode="000000", is_binary=True),
+    diffs.File("bin/convert", old_path="convert.sh", new_mode="100755"),
+    diffs.File("uv.lock", added=900, removed=4, is_omitted=True),
+)
+
+
+def park_for_review(store: Tessera, queue: str, task_id: str, author: Tessera | None = None) -> str:
+    """Complete a task as `author`, park its landing for a review, and return the question's id."""
+    landings, landing = f"{queue}.landing", f"land:{task_id}"
+    for name in (queue, landings):
+        store.define_queue(name)
+    store.enqueue(queue=queue, kind="code", brief={}, task_id=task_id, title="Fix the parser")
+    lease = (author or store).claim(queue, "claude-1")
+    assert lease is not None
+    (author or store).submit(task_id, lease.fencing_token, {"commit": COMMIT}, task_id)
+    store.enqueue(queue=landings, kind="land", brief={"task": task_id}, task_id=landing)
+    lease = store.claim(landings, "lander")
+    assert lease is not None
+    review = Review(
+        commit=COMMIT,
+        branch=f"tessera/{task_id}/1",
+        title="Fix the parser",
+        into="main",
+        onto="0b7f92c83e6a5b1f045d1c0e7b9a3f48c2a6e1d4",
+        digest="0" * 16,
+        packed_diff=diffs.pack(diffs.Diff(FILES, len(FILES), 903, 5), 10_000),
+        authors=(task_id,),
+        summary="An empty file no longer raises <i>IndexError</i>.",
+        reviewer="codex",
+        verdict=Verdict(
+            "approve", "The fix is correct.", (Comment("src/parser.py", 11, "A test would help."),)
+        ),
+        was_asked=True,
+    )
+    store.heartbeat(landing, lease.fencing_token, checkpoint={CHECKPOINT_KEY: msgspec.to_builtins(review)})
+    store.park(
+        landing, lease.fencing_token, questions.text_for(review), input_schema=questions.schema_for(review)
+    )
+    return store.questions(landing).questions[-1].question_id
