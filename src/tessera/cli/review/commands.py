@@ -88,7 +88,7 @@ def list_reviews(store: Tessera, emit: Any, queue: str | None) -> None:
 @options.prints
 @options.takes_store
 def show(store: Tessera, emit: Any, task_id: str) -> None:
-    """Show the diff that would land, with the reviewer agent's verdict.
+    """Show the diff that would land.
 
     \b
     Example:

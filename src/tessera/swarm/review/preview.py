@@ -39,7 +39,7 @@ class Preview:
     worktree: Worktree
     merged: str  # the commit
     diff: diffs.Diff  # complete, unlike the one in `review`
-    review: Review  # on which nobody has decided yet
+    review: Review  # without any verdict yet
 
 
 @contextmanager

@@ -64,7 +64,7 @@ class ReviewStage:
         self._checking_limits = threading.Lock()
         self._fetching = threading.Lock()
         block = spec.review.agent
-        self._reviewer = block and Reviewer(block, spec, store, workspaces, say, runtime)
+        self._reviewer = Reviewer(block, spec, store, workspaces, say, runtime) if block else None
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
         """Return None if the commit is approved or has already landed. May raise `Blocked`."""
@@ -157,13 +157,15 @@ class ReviewStage:
             escalation = f"The reviewer still requests changes after {rounds} round{'s' * (rounds != 1)}."
             review = replace(review, escalation=escalation)
         if approvers and not (self._settings.person or review.was_asked or Cause.PERSON in candidate.causes):
-            return self._approve(candidate, review, approvers)
+            self._approve(candidate, review, approvers)
+            return None
         return self._ask_person(candidate, review, approvers)
 
     def _ask_person(self, candidate: Candidate, review: Review, approvers: list[str]) -> Outcome | None:
-        match _answer(candidate.context, review):
-            case (Verdict(decision="approve"), person):
-                return self._approve(candidate, review, [*approvers, person])
+        answer = _answer(candidate.context, review)
+        if answer is not None and answer[0].decision == APPROVE:
+            self._approve(candidate, review, [*approvers, answer[1]])
+            return None
         _save(candidate.context, replace(review, was_asked=True))
         command = questions.command_for(review.authors[0])
         notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"

@@ -124,7 +124,9 @@ def last_line(answer: str) -> str:
 
 
 def _outcomes(heading: str, outcomes: Iterable[Outcome]) -> list[str]:
-    items = [f"{task.task_id} ({task.state}): {_as_text(task.output)[:OUTPUT_CHARS_MAX]}" for task in outcomes]
+    items = [
+        f"{task.task_id} ({task.state}): {_as_text(task.output)[:OUTPUT_CHARS_MAX]}" for task in outcomes
+    ]
     return [f"# {heading}\n\n{bullets(items)}"] if items else []
 
 
