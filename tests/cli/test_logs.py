@@ -121,3 +121,28 @@ def test_follow_prints_each_entry_once_until_the_task_ends(cli: Cli, store: Tess
 
         assert [json.loads(line)["type"] for line in process.stdout] == ["started", "done"]
         assert process.wait() == 0
+
+
+def test_follow_continues_until_the_work_has_landed(cli: Cli, store: Tessera, enqueue) -> None:
+    """The first landing dies and is requeued, and then sends the work back."""
+    store.define_queue("q", max_attempts=1, heartbeat_seconds=60)
+
+    def work(task_id: str, then: str | None, *, ok: bool = True) -> None:
+        token = store.claim("q", "w").fencing_token
+        store.append_transcript(task_id, token, 1, [{"kind": "output", "text": f"1%\rby {task_id}\x9b\n"}])
+        if then:
+            enqueue(task_id=then)
+        store.submit(task_id, token, 1 if ok else None, task_id, ok=ok, error=None if ok else "no")
+
+    enqueue(task_id="a")
+    work("a", "land:a")
+    work("land:a", None, ok=False)
+    assert cli("logs", "a").stderr == "Retry: tessera retry land:a\n"
+    requeued = store.requeue("land:a")
+    with cli.process("logs", "a", "--follow") as process:
+        assert any("landing requeued" in line for line in process.stdout)
+        for task_id, then in ((requeued, "again1:a"), ("again1:a", "land:again1:a"), ("land:again1:a", None)):
+            work(task_id, then)
+            assert f"    | by {task_id}\\x9b\n" in process.stdout
+        assert "landing done" in process.stdout.read()
+        assert process.wait() == 0

@@ -17,6 +17,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import Question
+from tessera.swarm.transcript import recording
 from tessera.worker import Context, Release
 
 RETRY_SECONDS: Final = 5.0
@@ -67,7 +68,8 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
         blocked_us = instant_us(context.lease.claimed_at) - instant_us(asked.asked_at)
         backoff = 0 if blocked.kind is Kind.CHECKOUT else BACKOFF_SHARE * blocked_us / SECOND_US
         return Release(max(blocked.retry_seconds, min(backoff, BACKOFF_SECONDS_MAX)))
-    message = str(blocked).encode(errors="replace").decode()  # file names need not be UTF-8
+    message = recording.current().redact(str(blocked))
+    message = message.encode(errors="replace").decode()  # file names need not be UTF-8
     if len(message) > QUESTION_CHARS_MAX:
         message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"
     text = f"{summary}\n{message}{_ENDING}"

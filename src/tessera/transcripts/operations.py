@@ -65,9 +65,11 @@ def append_transcript(
 def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadTranscript) -> Transcript:
     """Return a page of a task's transcript, which covers all of its attempts, oldest first.
 
-    A page ends after about 512 KiB of text.
+    A page ends after about 512 KiB of text. A caller who may not see the task's brief gets no entries.
     """
     task = tasks.readable_task(tx, caller, request.task_id)
+    if not tasks.shows_brief(caller, task):
+        return Transcript([], request.after, more=False)
     sizes = tx.all("transcript_sizes", serial=task.serial, after=request.after, limit=request.limit + 1)
     count = text_sizes.fitting((row.size for row in sizes[: request.limit]), limits.TRANSCRIPT_PAGE_BYTES_MAX)
     entries, cursor = [], request.after

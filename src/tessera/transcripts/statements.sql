@@ -22,3 +22,8 @@ select position, size from transcripts where serial = :serial and position > :af
 -- List a task's entries after one position and up to another.
 select serial, position, size, attempt, number, used, at, exit_code, kind, label, text
 from transcripts where serial = :serial and position > :after and position <= :last order by position;
+
+-- name: last_transcript_sizes
+-- row: TranscriptSize
+-- List the sizes of a task's last entries, newest first.
+select position, size from transcripts where serial = :serial order by position desc limit :limit;

@@ -8,9 +8,9 @@ import signal
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import IO, Any, Final
 
 import msgspec
 
@@ -34,6 +34,7 @@ HINTS: Final = {
     errno.ENOEXEC: "; if it is a script, check that it starts with a #! line such as #!/bin/sh",
     errno.ENOENT: "; if it is a script, check that the interpreter in its #! line is installed",
 }
+Watch = Callable[[ChildProcess, tuple[IO[bytes], IO[bytes]]], AbstractContextManager[object]]
 
 
 class CommandHandler:
@@ -48,13 +49,14 @@ class CommandHandler:
         truncate: bool = False,
         breaker: CircuitBreaker | None = None,
         warn: Callable[[str], object] = reports.log.warning,
+        redact: Callable[[str], str] = str,
     ) -> None:
         """Create the handler.
 
         With `text`, the command's stdout is returned as a string instead of being parsed as JSON. With
         `truncate` as well, only the end of a long stdout is returned, so its size never fails the task.
         `breaker` tracks failures caused by the worker's setup; without a breaker, every failure counts
-        against the task. `warn` receives messages for the user.
+        against the task. `warn` receives messages for the user. `redact` removes secrets from errors.
         """
         self._command = command
         self._env = env
@@ -62,6 +64,7 @@ class CommandHandler:
         self._truncate = truncate
         self._breaker = breaker
         self._warn = warn
+        self._redact = redact
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """Run the command with the task's brief (input) on stdin, and return the command's output.
@@ -70,8 +73,18 @@ class CommandHandler:
         """
         return await self.run(lease, context, msgspec.json.encode(lease.brief) + b"\n")
 
-    async def run(self, lease: Lease, context: Context, stdin: bytes, start: Start = start_here) -> Any:
-        """Run the command with the given stdin, and return its output. `start` creates the process."""
+    async def run(
+        self,
+        lease: Lease,
+        context: Context,
+        stdin: bytes,
+        start: Start = start_here,
+        watch: Watch = lambda *_: nullcontext(),
+    ) -> Any:
+        """Run the command with the given stdin, and return its output.
+
+        `start` creates the process. `watch` returns a context manager that is active while the process runs.
+        """
         env = self._env | lease_environment(lease)
         with Program(self._command, stdin, msgspec.json.encode(lease), env, start) as program:
             try:
@@ -81,9 +94,12 @@ class CommandHandler:
                 raise Unfit(cause.detail) from cause
             context.shows_life(program.has_printed)
             context.when_renewed(lambda renewed: program.update_lease_file(msgspec.json.encode(renewed)))
-            if not await self._wait_for_exit(process, context):
-                return Release()
-            verdict = await asyncio.to_thread(program.verdict, self._text, truncate=self._truncate)
+            with watch(process, program.output_files):
+                if not await self._wait_for_exit(process, context):
+                    return Release()
+            verdict = await asyncio.to_thread(
+                program.verdict, self._text, truncate=self._truncate, redact=self._redact
+            )
         if verdict.warning:
             self._warn(f"{lease.task_id}: {verdict.warning}")
         if verdict.run is not None:

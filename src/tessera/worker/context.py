@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
 from typing import Any, Final, TypeVar
 
@@ -111,6 +111,19 @@ class Context:
         task_id = self.lease.task_id
         self._with_token(lambda token: self._store.heartbeat(task_id, token, checkpoint=value))
         self._held.checkpoint_saved()
+
+    def append_transcript(self, first_number: int, entries: Iterable[Mapping[str, Any]]) -> None:
+        """Append entries to this attempt's transcript, which `tessera logs` shows.
+
+        Args:
+            first_number: The number of the first of these entries. Each attempt counts from 1.
+            entries: The entries, as for `Tessera.append_transcript`.
+
+        Raises:
+            StaleLease: The lease has ended.
+        """
+        task_id, batch = self.lease.task_id, list(entries)
+        self._with_token(lambda token: self._store.append_transcript(task_id, token, first_number, batch))
 
     def ask(self, question: str, *, answer_schema: Mapping[str, Any] | None = None) -> models.Question:
         """Ask a person or another agent a question without giving up the lease.

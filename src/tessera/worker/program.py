@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import IO, Any, Final, Protocol
 
 import msgspec
 
@@ -62,7 +62,13 @@ class Verdict:
 
 
 def judge(
-    code: int, stdout: bytes, stderr: bytes, *, text: bool = False, run: AgentRun | None = None
+    code: int,
+    stdout: bytes,
+    stderr: bytes,
+    *,
+    text: bool = False,
+    run: AgentRun | None = None,
+    redact: Callable[[str], str] = str,
 ) -> Verdict:
     """Derive a task result from a command's exit code and output.
 
@@ -75,7 +81,7 @@ def judge(
     if code != 0:
         return Verdict(
             ok=False,
-            error=_error_message(code, stdout, stderr, run),
+            error=_error_message(code, stdout, stderr, run, redact),
             run=run,
             setup=_setup_problem(code, run),
         )
@@ -114,7 +120,9 @@ def _as_text(stdout: bytes) -> Verdict:
         return Verdict(ok=True, output=output, warning=warning)
 
 
-def _error_message(code: int, stdout: bytes, stderr: bytes, run: AgentRun | None) -> str:
+def _error_message(
+    code: int, stdout: bytes, stderr: bytes, run: AgentRun | None, redact: Callable[[str], str]
+) -> str:
     """Return the error message for a failed command.
 
     Use the error in the agent's report if there is one, and otherwise stderr. If stderr is empty, use stdout,
@@ -124,7 +132,9 @@ def _error_message(code: int, stdout: bytes, stderr: bytes, run: AgentRun | None
         return run.error
     for printed in (stderr, stdout):
         if printed.strip():
-            return truncate_error(printed.decode(encoding_of(printed), errors="replace"), keep_end=True)
+            return truncate_error(
+                redact(printed.decode(encoding_of(printed), errors="replace")), keep_end=True
+            )
     if code > 0:
         return f"the command exited with code {code} and printed nothing"
     return f"the command was killed by {signal.Signals(-code).name} and printed nothing"
@@ -176,6 +186,11 @@ class Program:
         )
         return self._process
 
+    @property
+    def output_files(self) -> tuple[IO[bytes], IO[bytes]]:
+        """The started command's stdout and stderr."""
+        return self._stdout, self._stderr
+
     def has_printed(self) -> bool:
         """Return True if the command has printed anything since the previous call."""
         size = sum(os.fstat(file.fileno()).st_size for file in (self._stdout, self._stderr))
@@ -187,17 +202,18 @@ class Program:
         with atomic_write(self._directory / "lease.json", sync=False) as file:
             file.write(lease)
 
-    def verdict(self, text: bool, *, truncate: bool = False) -> Verdict:
+    def verdict(self, text: bool, *, truncate: bool = False, redact: Callable[[str], str] = str) -> Verdict:
         """Return the result to submit. Call this after the command has exited.
 
-        With `text` and `truncate`, oversized output is cut to its last `KEPT_BYTES` bytes.
+        With `text` and `truncate`, oversized output is cut to its last `KEPT_BYTES` bytes. `redact` is
+        applied to a failed command's output before that is shortened.
         """
         code = self._process.reap()
         self._stdout.seek(0)
         run = parse_run(iter(partial(self._stdout.readline, STDOUT_BYTES_MAX), b""))
         self._stdout.seek(0)
         stdout = _tail(self._stdout) if code else self._stdout.read(STDOUT_BYTES_MAX + 1)
-        verdict = judge(code, stdout, _tail(self._stderr), text=text, run=run)
+        verdict = judge(code, stdout, _tail(self._stderr), text=text, run=run, redact=redact)
         if not (text and truncate and code == 0):
             return verdict
         output = verdict.output.encode(errors="replace") if verdict.ok else _tail(self._stdout, KEPT_BYTES)

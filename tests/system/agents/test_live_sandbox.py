@@ -80,6 +80,10 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         assert (home.project / "one.txt").read_text() == "no tmux\nno secret\n"
         assert store.questions("one").questions == []
         assert left
+        recorded = [(entry.kind, entry.text) for entry in store.transcript("one").entries]
+        assert [kind for kind, _ in recorded if kind in ("prompt", "command")] == ["prompt", *["command"] * 3]
+        assert any(kind == "output" and "Add one" in text for kind, text in recorded)
+        assert ("message", "DONE") in recorded
         assert sleepers() == []
         (job,) = store.jobs("one").jobs
         assert job.usage["output_tokens"] > 0

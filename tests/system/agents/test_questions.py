@@ -51,6 +51,24 @@ def write(program: str, path: str) -> Call:
     return Call("write", {"filePath": path, "content": "text\n"})
 
 
+def assert_recorded(store: tessera.Tessera, task_id: str) -> None:
+    """Check that the transcript has the conversation in order, whichever way the program reports it."""
+    entries = iter(store.transcript(task_id, limit=1_000).entries)
+    for kind, text in (
+        ("prompt", "Add a test."),
+        ("command", ORDINARY[2]),
+        ("output", "test_a.py:2:    assert 1 == 2"),
+        ("exit", "exit code 0"),
+        ("tool", "inside.txt"),
+        ("tool", "Halfway."),
+        ("command", "cp inside.txt copy.txt"),
+        ("permission", "allowed"),
+        ("permission", "refused"),
+        ("message", "Finished."),
+    ):
+        assert any(entry.kind == kind and text in entry.text for entry in entries), (kind, text)
+
+
 @pytest.mark.parametrize("program", ["claude", "codex", "opencode"])
 def test_only_unusual_requests_need_a_person(home: Home, model: Model, outside: Path, program: str) -> None:
     """Prompt answers continue the same lease, and the agent finishes its task after a refusal."""
@@ -95,6 +113,7 @@ def test_only_unusual_requests_need_a_person(home: Home, model: Model, outside: 
             f"May the agent edit this? {allowed}",
             f"May the agent edit this? {refused}",
         ]
+        assert_recorded(store, program)
         (result,) = store.results(program)
         assert (result.output["answer"], store.task(program).attempts) == ("Finished.", 1)
         assert {"copy.txt", "inside.txt", "test_a.py"} <= set(result.output["files"])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -10,17 +10,17 @@ from msgspec import Struct
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.cli.common.text_layout import Renderable, Text
 from tessera.cli.handover.views import progress_text
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.safe_text import shortened, visible
+from tessera.transcripts.related_tasks import REQUEUES_MAX
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-REQUEUES_MAX: Final = 20  # earlier tasks that are followed back
 EVENT_PAGES_MAX: Final = 20  # per read; the event log has no index by task
 _OUTPUT_CHARS: Final = 500
 # The events to show, by their label. Results, notes and questions are read directly, as events lack their
@@ -66,10 +66,11 @@ class HistoryReader:
         self._seen: set[Entry] = set()
         self._incomplete: str | None = None
 
-    def read(self) -> TaskHistory:
-        """Return the task's history, omitting the entries that earlier calls already returned."""
-        tasks = self._lineage()
-        latest = tasks[-1]
+    def read(self, related: Sequence[models.TaskView]) -> tuple[TaskHistory, list[Entry]]:
+        """Return the task's history and the entries of related tasks, without those returned earlier."""
+        own = self._lineage()
+        latest, own_ids = own[-1], {task.task_id for task in own}
+        tasks = own + [task for task in related if task.task_id not in own_ids]
         handover = self._store.handover(latest.task_id)
         entries = [entry for task in tasks for entry in self._entries(task)] + list(self._events(tasks))
         if progress := handover.progress:
@@ -77,9 +78,11 @@ class HistoryReader:
         entries = [entry for entry in entries if entry not in self._seen]
         entries.sort(key=lambda entry: entry.at)
         self._seen.update(entries)
+        others = [entry for entry in entries if entry.task_id not in own_ids]
+        entries = [entry for entry in entries if entry.task_id in own_ids]
         return TaskHistory(
             latest.task_id, handover.title, latest.queue, latest.state, entries, self._incomplete
-        )
+        ), others
 
     def _lineage(self) -> list[models.TaskView]:
         """Return this task and all tasks linked to it by requeues, oldest first.
@@ -136,7 +139,7 @@ class HistoryReader:
         task_ids, until = {task.task_id for task in tasks}, max(task.updated_at for task in tasks)
         try:
             if self._cursor is None:
-                self._cursor = self._cursor_before(tasks[0].created_at)
+                self._cursor = self._cursor_before(min(task.created_at for task in tasks))
             for _ in range(EVENT_PAGES_MAX):
                 events = self._store.events(self._cursor, EVENTS_PAGE_MAX)
                 for event in events:
@@ -168,19 +171,19 @@ class HistoryReader:
         return cursor
 
 
-@view
-def _history(history: TaskHistory) -> Renderable:
+def heading(history: TaskHistory) -> Renderable:
+    """Show a task's title, state and queue."""
     requeued = "requeued, now " * any(entry.task_id != history.task_id for entry in history.entries)
     title = visible(f"{history.title or history.task_id} ({requeued}{history.state}, queue {history.queue})")
-    return Group(Text(title, "bold"), *map(_entry, history.entries))
+    return Text(title, "bold")
 
 
-@view
-def _entry(entry: Entry) -> Renderable:
-    text = entry.text or ""
-    if entry.type == "done":
+def entry_text(entry: Entry) -> Renderable:
+    """Show one entry."""
+    text, event = entry.text or "", entry.type.rpartition(" ")[2]
+    if event == "done":
         text = shortened(text, _OUTPUT_CHARS)
     detail = visible(": ".join(filter(None, (entry.worker, text.rstrip())))).replace("\n", "\n    ")
-    style = text_layout.STYLES.get("dead" if entry.type == "failed" else entry.type, "")
+    style = text_layout.STYLES.get("dead" if event == "failed" else event, "")
     label = f"{entry.type:13}  " if detail else entry.type
     return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))

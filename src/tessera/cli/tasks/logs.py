@@ -1,4 +1,4 @@
-"""`tessera logs`: a task's history."""
+"""`tessera logs`: a task's history and transcript."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
-from tessera.core.states import ENDED_STATES
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -19,15 +18,20 @@ POLL_SECONDS: Final = 1.0
 @click.command()
 @options.task
 @click.option(
-    "--follow", "-f", is_flag=True, help="Print new entries until the task ends. With --json, one per line."
+    "--follow",
+    "-f",
+    is_flag=True,
+    help="Print new entries until the work ends. With --json, one per line.",
 )
+@click.option("--no-transcript", is_flag=True, help="Leave out prompts, messages, commands and output.")
 @options.prints
 @options.takes_store
-def logs(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
-    """Show a task's attempts, errors and result.
+def logs(store: Tessera, emit: Any, task_id: str, follow: bool, no_transcript: bool) -> None:
+    """Show a task's attempts, transcript and result.
 
-    Also shows workers, notes, questions and the latest progress, oldest first. A requeue replaces a task with
-    a new one, so the history covers the original task and all its replacements.
+    Also shows workers, errors, notes, questions and the latest progress, oldest first. A requeue replaces a
+    task with a new one, so the history covers the original task and all its replacements. In a swarm, it also
+    covers the task's landings, and the rework when a landing sends the task back.
 
     Claims, retries and expired leases come from the event log. They are missing if retention has removed the
     events, or if you use an API key without the admin scope.
@@ -37,22 +41,27 @@ def logs(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
       tessera logs t_0198c2
       tessera tasks logs t_0198c2 --follow
     """
-    from tessera.cli.tasks.history import HistoryReader
+    from tessera.cli.common import text_layout
+    from tessera.cli.tasks.timeline import Printer, TimelineReader
 
-    reader = HistoryReader(store, task_id)
-    history = reader.read()
+    reader = TimelineReader(store, task_id, with_transcript=not no_transcript)
+    timeline = reader.read()
     if follow:
+        printer = None if options.wants_json() else Printer()
         with suppress(KeyboardInterrupt):
             while True:
-                for entry in history.entries:
-                    emit(entry)
-                if history.state in ENDED_STATES:
+                if printer is None:
+                    for entry in timeline.in_order():
+                        emit(entry)
+                elif texts := list(printer.texts(timeline.in_order(), is_live=True)):
+                    text_layout.write(text_layout.Group(*texts))
+                if reader.running is None:
                     break
-                store.task(history.task_id, wait_seconds=POLL_SECONDS)
-                history = reader.read()
+                store.task(reader.running, wait_seconds=POLL_SECONDS)
+                timeline = reader.read()
     else:
-        emit(history)
-    if history.incomplete:
-        options.hint(f"Some entries are missing: {history.incomplete}.")
-    if history.state == "dead":
-        options.hint(f"Retry: tessera retry {history.task_id}")
+        emit(timeline)
+    if timeline.incomplete:
+        options.hint(f"Some entries are missing: {timeline.incomplete}.")
+    if reader.dead is not None:
+        options.hint(f"Retry: tessera retry {reader.dead}")

@@ -21,6 +21,7 @@ from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.lease_history import ENDS, leases_of
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
+from tessera.service.pages.transcripts import RECENT, by_attempt
 from tessera.service.responses import Response
 from tessera.triage.task_details import About, about
 
@@ -55,6 +56,7 @@ class Admin(Handlers):
         questions: models.Questions = await self._actions.read(
             request, "questions", models.convert(page, models.ListQuestions)
         )
+        recent = await self._actions.read(request, RECENT, TaskRef(task_id=params.task_id))
         errors = {
             entry.result.fencing_token: entry.result.error for entry in story.results if not entry.result.ok
         }
@@ -74,6 +76,7 @@ class Admin(Handlers):
             ends=ENDS,
             errors=errors,
             died_downstream=details.died_downstream,
+            transcripts=[(step, by_attempt(step.entries)) for step in recent],
             notes=notes.notes,
             questions=questions.questions,
             since=params.since,

@@ -36,6 +36,7 @@ from tessera.service.pages.schedules import SchedulePages
 from tessera.service.pages.sign_in import SignIn
 from tessera.service.pages.tasks import Tasks
 from tessera.service.pages.templates_rendering import static
+from tessera.service.pages.transcripts import Transcripts
 from tessera.service.request import Request
 from tessera.service.request_parsing import BodyReader, check_no_key_in_query, query_fields
 from tessera.service.responses import NOSNIFF, Pairs, Response, no_content
@@ -103,6 +104,7 @@ class Pages:
             PageRoute("/work/reviews/{question_id}", get=review.show, post=review.submit),
             PageRoute("/work/tasks/{task_id}", get=work.task, post=work.resume),
             PageRoute("/admin/tasks/{task_id}", get=admin.task),
+            PageRoute("/admin/tasks/{task_id}/transcript", get=Transcripts(*shared).show),
             PageRoute("/admin/tasks/{task_id}/cancel", post=admin.cancel),
             PageRoute("/admin/tasks/{task_id}/requeue", post=admin.requeue),
             PageRoute("/admin/tasks/{task_id}/note", post=admin.note),

@@ -95,7 +95,7 @@ class Checker:
                     return None
                 launcher = self._workspaces.launcher(worktree)
                 result = launcher.run(
-                    settings.check, timeout=settings.timeout_seconds, should_stop=should_stop
+                    settings.check, timeout=settings.timeout_seconds, should_stop=should_stop, label="check"
                 )
             except SetupFailed as failure:
                 return CheckFailure("setup fails", str(failure), in_setup=True)

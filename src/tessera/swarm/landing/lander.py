@@ -21,6 +21,7 @@ from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
 from tessera.swarm.review.loader import review_stage
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.transcript import known_secrets, recording
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Worker
 from tessera.worker.reports import Listener
@@ -89,7 +90,8 @@ def create_worker(
     @worker.handles()
     def land(lease: Lease, context: Context) -> Any:
         turns.claimed()
-        return pipeline(lease, context)
+        with recording.attempt(context, known_secrets.of_worker(spec)):
+            return pipeline(lease, context)
 
     worker.ask_before_claims(turns.may_claim)
     return worker

@@ -32,6 +32,7 @@ from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
 from tessera.swarm.runners.work import Cause
+from tessera.swarm.transcript import recording
 from tessera.worker import Failed, Stopped
 
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
@@ -245,14 +246,17 @@ class MergeQueue:
         else:
             self._say(f"{self._repository.target} has changed: merging and checking again")
 
-    def _check(self, commit: str, group: Sequence[Candidate]) -> CheckFailure | None:
+    def _check(self, commit: str, group: Sequence[Candidate], is_merged: bool = True) -> CheckFailure | None:
         command = self._repository.landing.check
         if not command:
             return None
         others = f" with {len(group) - 1} other branches" if len(group) > 1 else ""
         for candidate in group:
             candidate.context.progress(f"running {command[:150]}{others}")
-        return self._checker.run(commit, lambda: any(map(_is_withdrawn, group)))
+        with recording.shared_by([candidate.context for candidate in group]):
+            subject = f"the merged state{others}" if is_merged else f"{self._repository.target} on its own"
+            recording.current().add("notice", f"Checking {subject} ({commit[:12]})")
+            return self._checker.run(commit, lambda: any(map(_is_withdrawn, group)))
 
     def _is_broken(self, base: Base, group: Sequence[Candidate]) -> bool:
         """Return True if the base is known to fail the check. Check it again from time to time."""
@@ -264,7 +268,7 @@ class MergeQueue:
 
     def _check_base(self, base: Base, group: Sequence[Candidate]) -> None:
         started_us = self._runtime.elapsed_us()
-        failure = self._check(base.commit, group)
+        failure = self._check(base.commit, group, is_merged=False)
         now_us, previous = self._runtime.elapsed_us(), self._broken
         recheck_at_us = now_us + max(int(RECHECK_SECONDS * SECOND_US), 2 * (now_us - started_us))
         tried = previous.tried if previous and failure and failure.is_like(previous.failure) else {}

@@ -22,6 +22,7 @@ from tessera.swarm.landing.outcomes import Landed, NeedsApproval, NeedsChanges, 
 from tessera.swarm.runners.commit_message import summary_of
 from tessera.swarm.runners.permissions import ANSWER_SCHEMA
 from tessera.swarm.runners.work import Cause, Returned, Work, split_brief, stored_output, title_of, work_in
+from tessera.swarm.transcript import recording
 from tessera.triage.causes import error_summary
 from tessera.worker import Context, Failed, Park, Release
 
@@ -107,7 +108,8 @@ class Pipeline:
             return Release(1)
         except (GitError, Failed) as error:
             blockers.resolve(context)  # whatever blocked the landing before, it has now got further
-            raise Failed(f"git: {error}" if isinstance(error, GitError) else str(error)) from error
+            message = f"git: {error}" if isinstance(error, GitError) else str(error)
+            raise Failed(recording.current().redact(message)) from error
 
     def _conclude(self, candidate: Candidate, outcome: Outcome) -> Any:
         if isinstance(outcome, Postponed):
@@ -128,7 +130,7 @@ class Pipeline:
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> SentBack:
-        why, cause = needs.why, needs.cause
+        why, cause = recording.current().redact(needs.why), needs.cause
         work, context, causes = candidate.work, candidate.context, candidate.causes
         is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:

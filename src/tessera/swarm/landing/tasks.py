@@ -7,7 +7,6 @@ are derived, so repeating either step after a crash creates no duplicate.
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -21,13 +20,13 @@ from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.swarm.landing import outcomes
 from tessera.swarm.runners.work import RETURNED, Returned, split_brief, stored_output
+from tessera.transcripts.related_tasks import derived_id
 from tessera.worker import Context
 
 KIND: Final = "land"
 TITLE_PREFIX: Final = "Land: "
 UNCHANGED: Final = "unchanged"  # a key in the brief of a landing that has no work
 QUEUE_SUFFIX: Final = ".landing"
-TASK_ID_CHARS_MAX: Final = 128
 _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
 
 
@@ -64,7 +63,7 @@ def enqueue_tick(store: Tessera, queue: str, task_id: str, title: str, base: str
         queue=queue_for(queue),
         kind=KIND,
         brief={"task": task_id, UNCHANGED: base},
-        task_id=_derived_id("tick", task_id),
+        task_id=derived_id("tick", task_id),
         depends_on=[task_id],
         title=f"{TITLE_PREFIX}{title}"[:TITLE_CHARS_MAX],
     )
@@ -79,7 +78,7 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
         effect_class=task.effect_class,
         priority=task.priority,
         brief={**brief, RETURNED: msgspec.json.decode(msgspec.json.encode(returned))},
-        task_id=_derived_id(f"again{returned.times}", returned.task),
+        task_id=derived_id(f"again{returned.times}", returned.task),
         title=title,
         alone=list(locks),
     )
@@ -90,13 +89,13 @@ def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
     returned = split_brief(task.brief)[1]
     prefix = f"again{returned.times + 1 if returned else 1}"
     with suppress(NotFound):
-        return store.task(_derived_id(prefix, attempts_of(task)[0]))
+        return store.task(derived_id(prefix, attempts_of(task)[0]))
     return None
 
 
 def landing_id(task_id: str) -> str:
     """Return the id of the task that lands a task's branch."""
-    return _derived_id("land", task_id)
+    return derived_id("land", task_id)
 
 
 def original_id(task_id: str) -> str:
@@ -112,7 +111,7 @@ def attempts_of(task: TaskView) -> list[str]:
     returned = split_brief(task.brief)[1]
     if returned is None or not returned.task:
         return [task.task_id]
-    earlier = [_derived_id(f"again{number}", returned.task) for number in range(1, returned.times)]
+    earlier = [derived_id(f"again{number}", returned.task) for number in range(1, returned.times)]
     return [returned.task, *earlier, task.task_id]
 
 
@@ -162,10 +161,3 @@ def is_held(context: Context) -> bool:
     """Ask the store whether this worker still holds its lease."""
     task = context.store.task(context.lease.task_id)
     return task.state == "leased" and task.attempts == context.lease.attempts
-
-
-def _derived_id(prefix: str, task_id: str) -> str:
-    derived = f"{prefix}:{task_id}"
-    if len(derived) <= TASK_ID_CHARS_MAX:
-        return derived
-    return f"{prefix}:{hashlib.sha256(task_id.encode()).hexdigest()}"

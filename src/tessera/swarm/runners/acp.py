@@ -22,11 +22,11 @@ from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice, choices_of
 from tessera.swarm.runners.conversation import Conversation, Turn, TurnFailed
 from tessera.swarm.runners.handler import (
-    PROGRESS_CHARS_MAX,
     SCRATCH_PREFIX,
     ProgramError,
     Settings,
     TaskHandler,
+    progress_line,
 )
 from tessera.swarm.runners.opencode_usage import with_usage_plugin
 from tessera.swarm.runners.permission_requests.asking import Asker
@@ -126,7 +126,7 @@ class AcpHandler(TaskHandler):
                     agent.program,
                     AcpProcess(program, self._workspaces, worktree, env, scratch / "stderr", access),
                     asker.decide,
-                    lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
+                    lambda line, fraction: context.progress(line and progress_line(line), fraction),
                     usage,
                 )
                 try:

@@ -17,6 +17,8 @@ from tessera.swarm.runners.acp_sdk import acp
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
+from tessera.swarm.transcript import recording
+from tessera.swarm.transcript.text_buffer import WINDOW_CHARS
 from tessera.swarm.workspace.workspaces import Workspaces
 
 START_SECONDS: Final = 120.0  # for each set-up request; some programs load slowly on a busy machine
@@ -97,7 +99,8 @@ class AcpProcess:
         if await self._child.wait_async(GRACE_SECONDS):
             code = self._child.exit_code()
             status = f"exit code {code}" if code >= 0 else f"it was killed by {signal.Signals(-code).name}"
-        stderr = self._log.read_text(errors="replace")[-STDERR_CHARS_SHOWN:].strip()
+        end = self._log.read_text(errors="replace")[-WINDOW_CHARS:]
+        stderr = recording.current().redact(end)[-STDERR_CHARS_SHOWN:].strip()
         return f"{status}: {stderr}" if stderr else status
 
     async def close(self) -> None:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping, Sequence
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import cast
+from typing import IO, cast
 
 from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.temporary_directories import TemporaryDirectory
@@ -22,6 +24,7 @@ from tessera.swarm.runners.task_costs import Used
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.usage_limits import quotes_limit
 from tessera.swarm.sandbox.policy import Access
+from tessera.swarm.transcript import recording
 from tessera.worker import Context, Failed, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler
@@ -48,6 +51,9 @@ class ShellCommandHandler(TaskHandler):
     ) -> str | None:
         launcher = self._workspaces.launcher(worktree)
         argv, named = self._command_in(worktree)
+        recorder = recording.current()
+        recorder.add("prompt", prompt)
+        recorder.add("command", shlex.join(self._settings.spec.argv) or self._block.runs)
         with (
             TemporaryDirectory(SCRATCH_PREFIX) as scratch,
             ToolSocket(scratch) as tools,
@@ -58,11 +64,17 @@ class ShellCommandHandler(TaskHandler):
             env |= granted.env
             env |= {"TESSERA_MODEL": saved.model} if saved.model else {}
             handler = CommandHandler(
-                argv, env, text=True, truncate=True, breaker=self._breaker, warn=self._settings.say
+                argv,
+                env,
+                text=True,
+                truncate=True,
+                breaker=self._breaker,
+                warn=self._settings.say,
+                redact=recorder.redact,
             )
             try:
                 start = partial(self._start, worktree, tools.access + granted.access + named)
-                answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start)
+                answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
             except Failed as failure:
                 await asyncio.to_thread(blockers.resolve, context)
                 if quotes_limit(str(failure)):
@@ -98,3 +110,13 @@ class ShellCommandHandler(TaskHandler):
         """Start the command. It can read the directory of its lease file, which a renewal replaces."""
         access += Access(read=(Path(env["TESSERA_LEASE_FILE"]).parent,))
         return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)
+
+
+@contextmanager
+def _recorded(process: ChildProcess, files: tuple[IO[bytes], IO[bytes]]) -> Iterator[None]:
+    """Record a command's stdout and stderr during the block, and then its exit code."""
+    recorder = recording.current()
+    with recorder.stream("output", file=files[0]), recorder.stream("output", file=files[1]):
+        yield
+    if process.wait(0):
+        recorder.add_exit(process.exit_code())

@@ -29,7 +29,7 @@ from tessera.worker.program import CANNOT_RUN
 OUTPUT_CHARS_MAX: Final = 4_000
 _HOOKS: Final = ("pre-commit", "commit-msg")
 _MESSAGE: Final = "COMMIT_EDITMSG"
-RunCommand = Callable[[list[str]], CommandResult]
+RunCommand = Callable[..., CommandResult]  # `Launcher.run` with its time limit
 
 
 class Rejected(Failed):
@@ -87,7 +87,7 @@ class CommitHooks:
         if not self.runs(hook):
             return None
         # Like git, let the shell run a script that has no #! line.
-        result = self._run(["/bin/sh", "-c", '"$0" "$@"', str(self._directory / hook), *args])
+        result = self._run(["/bin/sh", "-c", '"$0" "$@"', str(self._directory / hook), *args], label=hook)
         return result if result.code or result.timed_out else None
 
     def _stage_fixes(self) -> bool:

@@ -27,6 +27,7 @@ from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
 from tessera.swarm.runners.permissions import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.runners.turn_usage import TurnUsage
+from tessera.swarm.transcript import acp_updates, recording
 
 CANCEL_SECONDS: Final = 10.0  # for the program to end a cancelled turn and save the conversation
 MODELS_SHOWN: Final = 50
@@ -36,6 +37,7 @@ _OPTION_KINDS: Final[Mapping[str | None, tuple[str, ...]]] = {  # in order of pr
     ALLOW: ("allow_once", "allow_always"),
     REFUSE: ("reject_once", "reject_always"),
 }
+_DECISIONS: Final = {ALLOW: "allowed", REFUSE: "refused", None: "not decided, so the turn was cancelled"}
 
 Decide = Callable[
     [Request], Awaitable[str | None]
@@ -92,6 +94,7 @@ class Conversation:
         self._message_id: str | None = None
         self._can_resume = self._can_load = False
         self._model_option: Any = None
+        self._transcript = acp_updates.AcpTranscript(recording.current())
         self.session_id = ""
         self.run = usage.run
         self.updated = usage.updated
@@ -103,7 +106,7 @@ class Conversation:
         self._connection = self._process.connection
         request = self._connection.initialize(
             protocol_version=acp.PROTOCOL_VERSION,
-            client_capabilities=ClientCapabilities(),
+            client_capabilities=ClientCapabilities(field_meta=acp_updates.CAPABILITIES),
             client_info=Implementation(name="tessera", title="Tessera", version=VERSION),
         )
         response = await self._process.set_up(request, "connect")
@@ -137,7 +140,7 @@ class Conversation:
             usd_max: The most that the turn may cost. Claude Code enforces this itself, because it reports
                 its cost only when a turn ends.
         """
-        self._directory = str(directory)
+        self._directory = self._transcript.directory = str(directory)
         given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
         options = {name: value for name, value in given.items() if value is not None}
         meta: dict[str, Any] = {"claudeCode": {"options": options}} if options else {}
@@ -222,6 +225,7 @@ class Conversation:
 
     async def _prompt(self, prompt: str) -> Turn:
         self._chunks, self._refused = [], None
+        self._transcript.prompt(prompt)
         blocks: list[Any] = [TextContentBlock(type="text", text=prompt)]
         self._turn_running = asyncio.ensure_future(
             self._connection.prompt(session_id=self.session_id, prompt=blocks)
@@ -235,6 +239,7 @@ class Conversation:
             raise TurnFailed(error_text(error)) from error
         except (ConnectionError, EOFError) as error:
             raise TurnFailed(await self._process.exit_report()) from error
+        self._transcript.end_text()
         answer = self.message
         if answer and self._message_id is None and self._program.labels_messages and not self._is_cancelled:
             raise TurnFailed(answer)  # a message without an id is the program's error
@@ -263,6 +268,7 @@ class Conversation:
         if self._turn_running is not None:
             await asyncio.wait({self._turn_running})
             self._turn_running.cancelled() or self._turn_running.exception()  # avoids asyncio's warning
+        self._transcript.close()
         await self._process.close()
 
     # The methods that the ACP library calls
@@ -277,12 +283,14 @@ class Conversation:
         call = self._calls[tool_call.tool_call_id]
         call.merge(tool_call)
         request = call.request(self._directory)
+        self._transcript.request(tool_call)
         async with self._one_request:
             decision = None
             if not self._is_cancelled:
                 decision = ALLOW if call.is_allowed(request) else await self._decision(request)
             if decision is None and not self._is_cancelled:
                 await self._cancel()
+        self._transcript.decision(tool_call, _DECISIONS[decision])
         if decision == ALLOW:
             call.allow(request)
         elif decision == REFUSE:
@@ -309,6 +317,7 @@ class Conversation:
         """Track the agent's messages, progress and usage."""
         if self._turn_running is None:
             return  # loading a session replays its history
+        self._transcript.update(update)
         if update.session_update in _WORK:
             self.has_worked = True
             self.updated.set()

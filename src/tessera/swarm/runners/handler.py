@@ -34,6 +34,8 @@ from tessera.swarm.runners.usage_limits import LimitSignal, is_limit, paused_unt
 from tessera.swarm.runners.work import split_brief, title_of
 from tessera.swarm.sandbox.choice import HINT
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.transcript import known_secrets, recording
+from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 
@@ -84,6 +86,14 @@ class TaskHandler(ABC):
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """Work on a task and return its output, or an outcome that parks or releases it."""
+        secrets = known_secrets.of_worker(self._settings.spec, self._settings.store_env)
+        with recording.attempt(context, await asyncio.to_thread(list, secrets)):
+            try:
+                return await self._outcome(lease, context)
+            finally:
+                await asyncio.to_thread(recording.finish, context)
+
+    async def _outcome(self, lease: Lease, context: Context) -> Any:
         limits = self._settings.limits
         try:
             outcome = await self._attempt(lease, context)
@@ -93,8 +103,9 @@ class TaskHandler(ABC):
             summary = f"blocked: {_title(context)}"
             return await asyncio.to_thread(blockers.report, context, blocked, summary, self._settings.say)
         except (GitError, Failed) as error:
-            limits.failed(lease.task_id, str(error))
-            raise Failed(f"git: {error}" if isinstance(error, GitError) else str(error)) from error
+            message = recording.current().redact(str(error))
+            limits.failed(lease.task_id, message)
+            raise Failed(f"git: {message}" if isinstance(error, GitError) else message) from error
         finally:
             limits.invalidate()
             self._announced.pop(lease.task_id, None)
@@ -205,6 +216,7 @@ class TaskHandler(ABC):
             return Release()  # the worker is stopping, or the agent has parked or split the task
         if isinstance(reply, Request):
             return await asyncio.to_thread(self._ask, context, saved, reply)
+        reply = await asyncio.to_thread(recording.current().redact, reply)
         if is_limit(reply):
             return await asyncio.to_thread(self._pause_or_fail, context, saved, reply)
         return await asyncio.to_thread(self._finish, context, saved, worktree, reply)
@@ -244,7 +256,7 @@ class TaskHandler(ABC):
         self, context: Context, saved: Checkpoint, error: str, limit: LimitSignal | None = None
     ) -> Release:
         """Pause the account and release the task if `error` describes a usage limit, or raise `Failed`."""
-        now_us = self._settings.runtime.now_us()
+        error, now_us = recording.current().redact(error), self._settings.runtime.now_us()
         until_us = paused_until(error, limit, now_us)
         if until_us is None:
             raise Failed(error)
@@ -274,6 +286,11 @@ class TaskHandler(ABC):
 
     def _output(self, context: Context, saved: Checkpoint) -> dict[str, Any]:
         return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
+
+
+def progress_line(text: str) -> str:
+    """Return the beginning of a text, without secrets, as a task's progress."""
+    return recording.current().redact(text[:MARGIN_CHARS])[:PROGRESS_CHARS_MAX]
 
 
 def _account_of(context: Context, is_shared: bool) -> tuple[Used, Approvals]:

@@ -19,6 +19,7 @@ from tessera.swarm import blockers
 from tessera.swarm.issues.origin import ORIGIN
 from tessera.swarm.landing.tasks import is_held
 from tessera.swarm.runners.work import RETURNED
+from tessera.swarm.transcript import recording
 from tessera.worker import Context
 
 _TASK: Final = ("task_id",)
@@ -57,6 +58,8 @@ def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
     fields = _checked(context.lease, operation, request)
     if context.lost or not is_held(context):
         raise StaleLease
+    if operation in ("ask", "note", "park", "release", "split", "submit"):  # keeps the order of events
+        recording.of(context).flush()
     try:
         response = context.store.door.call(operation, strict_json(fields))
     except StaleLease:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -21,6 +22,9 @@ from tessera.core.terminal_text import strip_escapes
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.transcript import recording
+from tessera.swarm.transcript.redaction import excerpt
+from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
 from tessera.swarm.workspace import caches, environment, ports, strays
 from tessera.worker import Stopped
 
@@ -115,10 +119,12 @@ class Launcher:
         should_stop: Callable[[], bool] = never,
         keep_children: bool = False,
         log: Path | None = None,
+        label: str = "",
     ) -> CommandResult:
         """Run a command to its end, and then terminate the processes that it left running.
 
-        Other processes in the worktree, such as a live agent, are not affected.
+        Other processes in the worktree, such as a live agent, are not affected. The command and its output
+        are recorded in the calling attempt's transcript.
 
         Args:
             command: A shell command, or a program with its arguments. A program that cannot start gets exit
@@ -129,15 +135,37 @@ class Launcher:
             keep_children: Let the command's background processes run until the worktree is released or this
                 process exits.
             log: A file that receives all output. Default: a temporary file.
+            label: What the transcript calls the command, such as "setup".
 
         Raises:
             Stopped: `should_stop` returned True, and the command was terminated.
             OSError: The output file cannot be created.
         """
         argv = ["/bin/sh", "-c", command] if isinstance(command, str) else command
-        scope = strays.SERVERS if keep_children else real_runtime().new_id("")
+        recorder = recording.current()
+        recorder.add("command", command if isinstance(command, str) else shlex.join(command), label)
         # A file, because a background process could keep a pipe open forever.
-        with log.open("w+b") if log else tempfile.TemporaryFile() as output, ExitStack() as cleanup:
+        with (
+            log.open("w+b") if log else tempfile.TemporaryFile() as output,
+            recorder.stream("output", label, output),
+        ):
+            result = self._run(argv, env, output, timeout, should_stop, keep_children=keep_children)
+        ending = f"did not finish within {timeout:g} seconds" if result.timed_out else ""
+        recorder.add_exit(None if result.timed_out else result.code, label, ending)
+        return result
+
+    def _run(
+        self,
+        argv: Sequence[str],
+        env: Mapping[str, str],
+        output: IO[bytes],
+        timeout: float,
+        should_stop: Callable[[], bool],
+        *,
+        keep_children: bool,
+    ) -> CommandResult:
+        scope = strays.SERVERS if keep_children else real_runtime().new_id("")
+        with ExitStack() as cleanup:
             try:
                 process = self.start(argv, env={**env, strays.SCOPE: scope}, stdout=output, stderr=output)
             except OSError as error:
@@ -192,6 +220,9 @@ def _reap_after_group(process: ChildProcess) -> None:
 
 
 def _tail(output: IO[bytes]) -> str:
-    """Read the end of a file without moving the offset, which background processes may share."""
+    """Read the end of a file, without secrets. The offset, which background processes may share, stays."""
     start = max(0, os.fstat(output.fileno()).st_size - OUTPUT_BYTES_MAX)
-    return strip_escapes(os.pread(output.fileno(), OUTPUT_BYTES_MAX, start).decode(errors="replace")).strip()
+    before = min(start, MARGIN_CHARS)  # a secret may begin there
+    data = os.pread(output.fileno(), before + OUTPUT_BYTES_MAX, start - before)
+    margin, text = (strip_escapes(part.decode(errors="replace")) for part in (data[:before], data))
+    return excerpt(text, recording.current().redactor.spans(text), len(margin), len(text)).strip()

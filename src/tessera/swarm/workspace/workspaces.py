@@ -23,6 +23,7 @@ from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
 from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
+from tessera.swarm.transcript import known_secrets, recording
 from tessera.swarm.workspace import agent_settings, caches, included_files, ports, strays
 from tessera.swarm.workspace.launcher import NO_VARIABLES, CommandResult, Launcher, never
 
@@ -124,6 +125,7 @@ class Workspaces:
         previous = _read(worktree)
         try:
             worktree.configure(is_sandboxed=self.sandbox is not None)
+            self._learn_secrets(worktree)
             if previous is not None and not again and self._is_current(previous):
                 return
             self._tear_down(worktree)
@@ -151,6 +153,11 @@ class Workspaces:
         self.launcher(worktree).end_processes()
         self.repository.worktrees.remove(worktree, message, lambda: self.release(worktree))
 
+    def _learn_secrets(self, worktree: Worktree) -> None:
+        """Keep the values in the copied `.env` files out of the transcript."""
+        found = known_secrets.in_env_files(self.repository.root, worktree.copied_files())
+        recording.current().redactor.add(found)
+
     def _is_current(self, preparation: _Preparation) -> bool:
         """Return True if setup succeeded with the current settings, and what it started is still there."""
         if (preparation.settings, preparation.sandbox) != (self._digest, self.sandbox_settings):
@@ -166,6 +173,7 @@ class Workspaces:
         record = _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
         included_files.copy(repository.checkout, worktree, settings.copy)
+        self._learn_secrets(worktree)
         if worktree.name != CHECK_WORKTREE:
             agent_settings.copy(repository, worktree)
         if settings.setup is not None:
@@ -177,6 +185,7 @@ class Workspaces:
                     timeout=settings.timeout_seconds,
                     should_stop=should_stop,
                     keep_children=True,
+                    label="setup",
                 )
                 record = msgspec.structs.replace(record, servers=result.servers)
                 _write(worktree, record)
@@ -209,7 +218,7 @@ class Workspaces:
         try:
             with worktree.generating():
                 result = confined.launcher(worktree).run(
-                    command, env=preparation.env, timeout=self.settings.timeout_seconds
+                    command, env=preparation.env, timeout=self.settings.timeout_seconds, label="teardown"
                 )
         finally:
             if sandbox is not None and sandbox is not self.sandbox:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
+from tessera.swarm.runners.live.events import Events
 from tessera.wake.message_text import mentioned
 from tessera.wake.sessions.session import Session, Status
 
@@ -27,6 +28,7 @@ class Activity:
     model: str = ""
     tokens: Counter[str] = field(default_factory=Counter)
     usd: float | None = None
+    events: Events = field(default_factory=Events, compare=False)
 
     def record_prompt(self, text: str) -> None:
         """Record a message from the user or from a wake."""

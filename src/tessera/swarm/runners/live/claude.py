@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from tessera.swarm.runners.live.activity import Activity, JsonLinesTail, Screen
+from tessera.swarm.runners.live.events import Events
 from tessera.triage.costs import TOKENS
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
 
 STATUS_LINE: Final = "status-line.json"
+_EXIT_CODE: Final = re.compile(r"Exit code (\d{1,3})\b\n?")
 
 
 class Claude:
@@ -34,6 +37,7 @@ class Claude:
         for path in claude.transcripts(current or session):
             for line in self._lines.read(path):
                 _apply(line, activity)
+                _add_events(line, activity.events)
                 self._count(line, activity)
             for subagent in path.with_suffix("").glob("subagents/*.jsonl"):
                 for line in self._lines.read(subagent):
@@ -65,3 +69,26 @@ def _apply(line: Any, activity: Activity) -> None:
                         activity.final_message, activity.error = text, ""
                     case {"type": "tool_use", "name": str(name), "input": arguments}:
                         activity.record_tool_call(name, arguments)
+
+
+def _add_events(line: Any, events: Events) -> None:
+    match line:
+        case {"type": "user" | "assistant" as role, "message": {"content": str() | list() as content}}:
+            for part in [{"type": "text", "text": content}] if isinstance(content, str) else content:
+                match part:
+                    case {"type": "text", "text": str(text)}:
+                        events.add("prompt" if role == "user" else "message", text)
+                    case {"type": "thinking", "thinking": str(text)}:
+                        events.add("thought", text)
+                    case {"type": "tool_use", "name": str(name), "input": arguments}:
+                        events.add_call(part.get("id"), name, arguments)
+                    case {"type": "tool_result", "tool_use_id": call, "content": result}:
+                        _add_result(call, result, bool(part.get("is_error")), events)
+
+
+def _add_result(call: object, result: Any, is_error: bool, events: Events) -> None:
+    """Add a tool's result. Claude Code reports an exit code only if it is not 0, at the start of the text."""
+    if is_error and isinstance(result, str) and (code := _EXIT_CODE.match(result)):
+        events.add_result(call, result[code.end() :], int(code[1]))
+    else:
+        events.add_result(call, result, failed=is_error)

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from tessera.swarm.runners.live.activity import Activity, JsonLinesTail, Screen
+from tessera.swarm.runners.live.events import Events
+from tessera.swarm.transcript.tool_calls import text_of
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session, Status
 
 _PROMPT_TITLE: Final = "Action Required"
+_COMMAND_HEADER: Final = re.compile(r"(?:Chunk ID|Exit code|Wall time):.*?\nOutput:\n?", re.DOTALL)
+_EXIT_CODE: Final = re.compile(r"(?:exited with code|Exit code:) (-?\d{1,3})")
 
 
 class Codex:
@@ -33,6 +38,7 @@ class Codex:
             return
         for line in self._lines.read(path):
             self._apply(name, line.get("payload"), activity)
+            _add_events(line.get("payload"), activity.events)
         activity.status = (
             "blocked" if self._status == "busy" and _PROMPT_TITLE in screen.title() else self._status
         )
@@ -59,3 +65,21 @@ class Codex:
                 self._counted[conversation] = tokens
             case {"thread_settings": {"model": str(model)}}:
                 activity.model = model
+
+
+def _add_events(event: Any, events: Events) -> None:
+    match event:
+        case {"type": "message", "role": "user" | "assistant" as role, "content": content}:
+            events.add("prompt" if role == "user" else "message", text_of(content))
+        case {"type": "reasoning", "summary": [_, *_] as summary}:
+            events.add("thought", text_of(summary))
+        case {"type": "function_call" | "custom_tool_call", "name": str(name)}:
+            arguments = event.get("arguments") or event.get("input")
+            with suppress(ValueError, TypeError):
+                arguments = json.loads(arguments)
+            events.add_call(event.get("call_id"), name, arguments)
+        case {"type": "function_call_output" | "custom_tool_call_output", "output": output}:
+            text, code = text_of(output), None
+            if header := _COMMAND_HEADER.match(text):
+                text, code = text[header.end() :], _EXIT_CODE.search(header[0])
+            events.add_result(event.get("call_id"), text, int(code[1]) if code else None)

@@ -6,7 +6,10 @@ from collections import Counter
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.agent_programs.record import table
 from tessera.swarm.runners.live.activity import Activity, Screen
+from tessera.swarm.runners.live.events import Events
+from tessera.transcripts.models import EntryKind
 from tessera.wake.sessions import opencode
 from tessera.wake.sessions.session import Session
 
@@ -19,6 +22,7 @@ class Opencode:
 
     def __init__(self, output: Path) -> None:
         self._counted: set[str] = set()
+        self._recorded: set[tuple[object, str]] = set()  # the ids of parts, and what was recorded of each
         self._is_drawn = False
 
     def read(self, session: Session, screen: Screen, activity: Activity) -> None:
@@ -31,11 +35,36 @@ class Opencode:
             match message:
                 case {"info": {"role": "user"}, "parts": parts}:
                     activity.record_prompt(str(parts))
+                    self._add_events(parts, "prompt", activity.events)
                 case {"info": dict(info), "parts": list(parts)}:
                     _apply(info, parts, activity)
                     self._count(info, activity)
+                    self._add_events(parts, "message", activity.events)
         if activity.status == "busy":  # opencode retries forever
             activity.error = opencode.retried_error(session, RETRIES)
+
+    def _add_events(self, parts: list[Any], kind: EntryKind, events: Events) -> None:
+        """Add each part once it is complete. Every poll returns the latest messages again."""
+        for part in parts:
+            match part:
+                case {"type": "text" | "reasoning" as type_, "text": str(text)}:
+                    if (kind == "prompt" or table(part, "time").get("end")) and self._is_new(part, "text"):
+                        events.add(kind if type_ == "text" else "thought", text)
+                case {"type": "tool", "tool": str(name), "state": {"status": status, **state}}:
+                    if status != "pending" and self._is_new(part, "call"):
+                        events.add_call(part.get("id"), name, state.get("input"))
+                    if status in ("completed", "error") and self._is_new(part, "result"):
+                        code = table(state, "metadata").get("exit")
+                        result, code = (
+                            state.get("output") or state.get("error"),
+                            code if isinstance(code, int) else None,
+                        )
+                        events.add_result(part.get("id"), result, code, failed=status == "error")
+
+    def _is_new(self, part: dict[str, Any], what: str) -> bool:
+        is_new = (part.get("id"), what) not in self._recorded
+        self._recorded.add((part.get("id"), what))
+        return is_new
 
     def _count(self, info: dict[str, Any], activity: Activity) -> None:
         if info.get("time", {}).get("completed") and info["id"] not in self._counted:

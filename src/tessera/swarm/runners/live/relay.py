@@ -19,6 +19,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
+from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.inbox import Inbox
 from tessera.wake.sessions.session import Status
 
@@ -60,6 +61,7 @@ class Report(Struct, frozen=True):
     model: _Name
     tokens: Annotated[dict[_Name, Annotated[int, Meta(ge=0, le=10**15)]], Meta(max_length=32)]
     usd: Annotated[float, Meta(ge=0, le=10**9)] | None
+    events: list[Event] = []
 
 
 def main(address: str, output: str, program: str, *command: str) -> int:
@@ -88,7 +90,8 @@ def _serve(worker: socket.socket, inbox: Inbox, process: subprocess.Popen[bytes]
             match decoder.decode(line):
                 case Poll() as poll:
                     activity = inbox.poll(poll, poll.search)
-                    response = Report(**{**vars(activity), "tokens": dict(activity.tokens)})
+                    plain = {"tokens": dict(activity.tokens), "events": activity.events.take()}
+                    response = Report(**vars(activity) | plain)
                 case Deliver(wake, message):
                     response = inbox.deliver(wake, message)
             worker.sendall(msgspec.json.encode(response) + b"\n")

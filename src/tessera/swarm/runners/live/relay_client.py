@@ -20,6 +20,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.swarm.runners.live import own_modules, relay
 from tessera.swarm.runners.live.activity import Activity, Screen
+from tessera.swarm.runners.live.events import Events
 from tessera.swarm.runners.live.inbox import NO_CONVERSATION
 
 RESPONSE_SECONDS: Final = 60.0
@@ -55,7 +56,8 @@ class RelayClient:
         if not self._accept():
             return Activity()
         report = self._call(relay.Poll(search, screen.title(), screen.is_drawn()), relay.Report)
-        return Activity(**{**msgspec.structs.asdict(report), "tokens": Counter(report.tokens)})
+        converted = {"tokens": Counter(report.tokens), "events": Events(report.events)}
+        return Activity(**msgspec.structs.asdict(report) | converted)
 
     def deliver(self, wake: str, message: str) -> str | None:
         """Deliver a wake. Return None if it was accepted, or else the reason."""

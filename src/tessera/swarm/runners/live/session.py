@@ -21,6 +21,7 @@ from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.runners.handler import SCRATCH_PREFIX, Settings
 from tessera.swarm.runners.live import listing, own_modules
 from tessera.swarm.runners.live.activity import Activity
+from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.inbox import Inbox
 from tessera.swarm.runners.live.launch import COMMANDS, LaunchOptions
 from tessera.swarm.runners.live.relay_client import RelayClient, RelayError
@@ -76,6 +77,7 @@ class LiveSession:
             )
         self.worktree = Worktree(repository.clone, listing.WORKTREE + self.name)
         self.activity = Activity()
+        self.on_event: Callable[[Event], None] | None = None  # set while the session has a task
         self.waits_for = ""
         self._settings = settings
         self._scratch = TemporaryDirectory(SCRATCH_PREFIX)
@@ -154,6 +156,7 @@ class LiveSession:
             try:
                 if (inbox := self._inbox) is not None:
                     self.activity = inbox.poll(self.terminal, search)
+                    self._pass_on_events()
                     return self.activity
             except RelayError as error:
                 self.terminal.await_exit()
@@ -197,6 +200,12 @@ class LiveSession:
             self.tools.close()
             self.terminal.remove()
             self._scratch.remove()
+
+    def _pass_on_events(self) -> None:
+        while events := self.activity.events.take():
+            for event in events:
+                if listener := self.on_event:
+                    listener(event)
 
     def _launch(self, env: dict[str, str]) -> None:
         """Start the program in the terminal. In a sandbox, it runs under the relay."""

@@ -11,10 +11,13 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.swarm.landing.tasks import is_held
 from tessera.swarm.runners import task_prompt
-from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX, ProgramError, Settings
+from tessera.swarm.runners.handler import ProgramError, Settings, progress_line
+from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.session import LiveSession
 from tessera.swarm.runners.task_costs import ModelJob
 from tessera.swarm.runners.usage_limits import is_limit, limited_until
+from tessera.swarm.transcript import recording
+from tessera.wake.message_text import mentioned
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun
 
@@ -44,6 +47,8 @@ class LiveTask:
         self._open_question: str | None = None
         self._undelivered_answers: list[str] = []
         self._is_waiting_for_user = False
+        self._recorder = recording.current()
+        self._has_started = False  # the task has reached the model
 
     @property
     def run(self) -> AgentRun:
@@ -59,7 +64,7 @@ class LiveTask:
     async def begin(self, prompt: str) -> bool:
         """Wake the session with the task. Return False if the wake could not be delivered."""
         self._context.shows_life(lambda: self._is_waiting_for_user)
-        self._prompt = prompt
+        self._prompt, self._session.on_event = prompt, self._record
         return await self._send(self._prompt)
 
     async def poll(self) -> str | None:
@@ -76,7 +81,7 @@ class LiveTask:
 
     def end(self, *, is_finished: bool) -> None:
         """Record the task's usage. If the agent may still be working on it, stop the session."""
-        activity = self._session.activity
+        activity, self._session.on_event = self._session.activity, None
         if self._wake is None:
             return
         if not (is_finished or (activity.error and activity.status == "idle")):
@@ -100,6 +105,7 @@ class LiveTask:
         await asyncio.to_thread(session.poll, search=True)
         if session.conversation != self._prompted_conversation and text != self._prompt:
             text = f"{self._prompt}\n\nYour worktree may have unfinished work on this task.\n\n{text}"
+        self._recorder.add("prompt", text)
         if len(text) > WAKE_CHARS_MAX or "\0" in text:
             file = session.scratch / "message.md"
             file.write_text(text)
@@ -108,6 +114,17 @@ class LiveTask:
         if wake is not None:
             self._wake, self._prompted_conversation = wake, session.conversation
         return wake is not None
+
+    def _record(self, event: Event) -> None:
+        """Record what the session does, but not the user's conversation with it before the task."""
+        if event.kind == "prompt" and self._wake in mentioned(event.text + event.end):
+            self._has_started = True  # `_send` has recorded this prompt
+        elif self._has_started and event.kind == "exit":
+            self._recorder.add_exit(event.exit_code, event.label, event.text)
+        elif self._has_started:
+            with self._recorder.stream(event.kind, event.label) as stream:
+                stream.write(event.text)
+                stream.write(event.end, event.omitted_bytes)
 
     def _read_activity(self) -> str | None:
         """Report progress, usage and stalls. Return the agent's final message if the task is over."""
@@ -133,7 +150,7 @@ class LiveTask:
         if self._stable_polls == 1:
             self._is_waiting_for_user = False
             self._close_question("Answered in the terminal.")
-            self._context.progress(tool[:PROGRESS_CHARS_MAX] if has_wake and tool else "woken")
+            self._context.progress(progress_line(tool) if has_wake and tool else "woken")
         if self.run.usage:
             self._job.note(self.run)
         if status == "busy" and has_wake and limited_until(error, self._settings.runtime.now_us()):
@@ -163,7 +180,7 @@ class LiveTask:
         """Ask the user, at most once each time that the session stalls."""
         if not self._is_waiting_for_user:
             name, self._is_waiting_for_user = self._session.name, True
-            question = f"{name}: {text[-QUESTION_CHARS_MAX:]}\n(tessera open {name})"
+            question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}\n(tessera open {name})"
             self._open_question = self._context.ask(question).question_id
             self._context.progress("waiting for an answer")
             self._settings.say(question)

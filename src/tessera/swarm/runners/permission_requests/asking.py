@@ -21,6 +21,7 @@ from tessera.swarm.landing.tasks import is_held
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.permission_requests import standing
 from tessera.swarm.runners.permissions import ALLOW, ALWAYS, REFUSE, Request, Rules
+from tessera.swarm.transcript import recording
 from tessera.worker import Context
 
 POLL_SECONDS: Final = 0.25
@@ -123,6 +124,7 @@ class Asker:
         for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
             if request.is_complete and question.question == request.question:
                 return question
+        recording.of(self._context).flush()  # so that the question follows what has led to it
         question = self._context.ask(request.question, answer_schema=request.answer_schema)
         self._announce(request)
         return question

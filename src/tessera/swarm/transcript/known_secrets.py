@@ -1,0 +1,98 @@
+"""Collect the values that must not reach the store: from variables, `.env` files and programs' logins."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote
+
+from tessera.agent_programs import PROGRAMS
+from tessera.swarm.forges import tokens
+from tessera.swarm.runners import program_settings
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.workspace import environment
+
+FILE_BYTES_MAX: Final = 1 << 20
+ENV_VALUE_CHARS_MIN: Final = 8  # for a value in a `.env` file whose name does not suggest a secret
+_SECRET_NAME: Final = re.compile(
+    r"TOKEN(?!S|IZER)|SECRET|PASSW|PASSPHRASE|CREDENTIAL|APIKEY|WEBHOOK|_PWD"
+    r"|(^|_)(KEY|PASS|PAT|AUTH|AUTHORIZATION|COOKIE|SALT|JWT)(_|$)"
+)
+_OTHER_NAME: Final = re.compile(r"GIT_CONFIG_KEY_\d+|.*_(FILE|PATH|DIR|SOCK|TYPE|METHOD|MODE|ENV|NAME)")
+_OAUTH_NAMES: Final = ("access", "refresh")
+_PLACEHOLDER: Final = re.compile(
+    r"password|secret|changeme|example|postgres|testing|default|(en|dis)abled|required|optional|\d{1,7}", re.I
+)
+# Settings such as `development`, a local address or a path
+_ORDINARY: Final = re.compile(
+    r"[a-z]{1,15}|[\d.:]{1,21}|(\w+://)?(localhost|127\.0\.0\.1)(:\d+)?[\w/]{0,20}|\.\.?/.*"
+)
+_URL_PASSWORD: Final = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
+_ENV_FILE: Final = re.compile(r"\.env(rc|\..+)?|.+\.env|\.dev\.vars")
+_SAMPLE_FILE: Final = re.compile(r"example|sample|template|\.dist|defaults")
+_ASSIGNMENT: Final = re.compile(
+    r"""^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t]*=[ \t]*(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|(.*))""", re.MULTILINE
+)
+
+
+def of_worker(spec: WorkerSpec, store_env: Mapping[str, str] | None = None) -> Iterator[str]:
+    """Yield the secrets that a worker's commands can come across. Call it for each task: logins change."""
+    env = {**os.environ, **(store_env or {})}
+    yield from in_variables(env)
+    env |= {name: environment.expand(value, env) for name, value in spec.workspace.env.items()}
+    yield from in_variables(env)
+    if spec.forge is not None:
+        yield from (env[name] for name in tokens.variables(spec.forge) if name in env)
+    for program in PROGRAMS.values():
+        yield from _in_settings(program_settings.read(program, env))
+        yield from in_env_files(program.config_directory(env), [".env"])
+        for directory in program.directories:
+            for name in directory.logins:
+                yield from _in_settings(program_settings.read_file(directory.path(env) / name))
+    with suppress(OSError):
+        yield from in_env_files(Path(spec.repository), os.listdir(spec.repository))
+
+
+def in_variables(env: Mapping[str, str]) -> Iterator[str]:
+    """Yield the values of the variables whose names suggest a secret, and the passwords in URLs."""
+    for name, value in env.items():
+        found = [value] if _is_secret_name(name) and not _is_path(value) else []
+        found += [form for password in _URL_PASSWORD.findall(value) for form in (password, unquote(password))]
+        yield from (secret for secret in found if not _PLACEHOLDER.fullmatch(secret))
+
+
+def in_env_files(root: Path, names: Iterable[str]) -> Iterator[str]:
+    """Yield the values in those of the named files that are `.env` files, except for ordinary settings."""
+    for name in names:
+        base = os.path.basename(name)
+        if not _ENV_FILE.fullmatch(base) or _SAMPLE_FILE.search(base) or not os.path.isfile(root / name):
+            continue
+        text = ""
+        with suppress(OSError), (root / name).open(encoding="utf-8-sig", errors="replace") as file:
+            text = file.read(FILE_BYTES_MAX)
+        for variable, double, single, bare in _ASSIGNMENT.findall(text):
+            value = double.replace("\\n", "\n").replace('\\"', '"') or single or bare.split(" #")[0].strip()
+            yield from in_variables({variable: value})
+            if len(value) >= ENV_VALUE_CHARS_MIN and not (_ORDINARY.fullmatch(value) or _is_path(value)):
+                yield value
+
+
+def _in_settings(settings: Mapping[str, object]) -> Iterator[str]:
+    for name, value in settings.items():
+        if isinstance(value, dict):
+            yield from _in_settings(value)
+        elif isinstance(value, str):
+            yield from [value] if name in _OAUTH_NAMES else in_variables({name: value})
+
+
+def _is_secret_name(name: str) -> bool:
+    words = re.sub(r"(?<=[a-z])(?=[A-Z])|[-.]", "_", name).upper()
+    return _SECRET_NAME.search(words) is not None and not _OTHER_NAME.fullmatch(words)
+
+
+def _is_path(value: str) -> bool:
+    return value.startswith("/") and os.path.exists(value)

@@ -1,0 +1,148 @@
+"""Record the transcript of one attempt, in the background."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import IO, Any, Final
+
+from msgspec import structs
+
+from tessera.core.limits import TRANSCRIPT_LABEL_CHARS_MAX
+from tessera.core.safe_text import shortened
+from tessera.swarm.transcript.outbox import Append, Outbox
+from tessera.swarm.transcript.redaction import Redactor
+from tessera.swarm.transcript.text_buffer import KEPT_CHARS, WINDOW_CHARS, FileReader, TextBuffer
+from tessera.transcripts.models import EntryKind, NewTranscriptEntry
+
+INTERVAL_SECONDS: Final = 1.0
+FLUSH_SECONDS: Final = 10.0  # how long an unavailable store may delay the end of a task
+
+
+class Recorder:
+    """Redacts entries and stores them about once a second. It is safe to use from several threads.
+
+    Only `flush` and `close` wait for the store, and no method raises the store's errors.
+
+    Attributes:
+        redactor: Knows the attempt's secrets. Also use it for other text that goes to the store.
+    """
+
+    def __init__(self, append: Append | None, secrets: Iterable[str] = ()) -> None:
+        """`append` stores a batch under the lease. Without it, nothing is recorded."""
+        self.redactor = Redactor(secrets)
+        self._outboxes = [] if append is None else [Outbox(append)]
+        self._lock = threading.RLock()
+        self._streams: dict[Stream, None] = {}  # the open ones, in order
+        self._closed = threading.Event()
+        self._is_abandoned = False
+        self._thread = threading.Thread(target=self._run, name="tessera-transcript", daemon=True)
+        if append is not None:
+            self._thread.start()
+
+    def redact(self, text: str) -> str:
+        """Return a text without secrets."""
+        return self.redactor.redact(text)
+
+    def add(self, kind: EntryKind, text: str, label: str = "") -> None:
+        """Record a complete text. A long one keeps its beginning and its end."""
+        with self.stream(kind, label) as stream:
+            stream.write(text)
+
+    def add_exit(self, code: int | None, label: str = "", text: str = "") -> None:
+        """Record how a command or a tool call ended. `text` defaults to a description of the code."""
+        if not text:
+            text = f"killed by signal {-code}" if code and code < 0 else f"exit code {code}"
+        text = self._label(text)
+        code = code if code is not None and abs(code) <= 2**32 else None
+        self._put(NewTranscriptEntry("exit", text, self._label(label), code))
+
+    def stream(self, kind: EntryKind, label: str = "", file: IO[Any] | None = None) -> Stream:
+        """Begin a text that arrives in chunks, or that processes write to `file`. Close it when it ends."""
+        stream = Stream(self, NewTranscriptEntry(kind, "", self._label(label)), file)
+        with self._lock:
+            self._streams[stream] = None
+        return stream
+
+    @contextmanager
+    def copied_to(self, others: Iterable[Recorder]) -> Iterator[None]:
+        """Also record this recorder's entries in other transcripts, during the block."""
+        own = self._outboxes
+        self._outboxes = own + [outbox for other in others for outbox in other._outboxes[:1]]
+        try:
+            yield
+        finally:
+            self._outboxes = own
+
+    def flush(self) -> bool:
+        """Store what has been recorded so far. Return False if the store is unavailable."""
+        with self._lock:
+            for stream in self._streams:
+                stream._drain(is_final=False)
+        return all(outbox.send() for outbox in self._outboxes[:1])
+
+    def close(self, seconds: float = FLUSH_SECONDS) -> None:
+        """Store the remaining entries, waiting at most `seconds`. Call this before the lease ends."""
+        with self._lock:
+            for stream in list(self._streams):
+                stream.close()
+        self._closed.set()
+        if self._thread.is_alive():
+            self._thread.join(seconds)
+        self._is_abandoned = True
+
+    def _run(self) -> None:
+        while not self._closed.wait(INTERVAL_SECONDS):
+            self.flush()
+        while not (self._is_abandoned or self.flush()):
+            threading.Event().wait(INTERVAL_SECONDS)
+
+    def _label(self, label: str) -> str:
+        return shortened(self.redact(label[:WINDOW_CHARS]), TRANSCRIPT_LABEL_CHARS_MAX)
+
+    def _put(self, entry: NewTranscriptEntry) -> None:
+        for outbox in self._outboxes:
+            outbox.put(entry)
+
+
+class Stream:
+    """A text that is recorded as it arrives, as consecutive entries with the same kind and label."""
+
+    def __init__(self, recorder: Recorder, template: NewTranscriptEntry, file: IO[Any] | None) -> None:
+        self._recorder = recorder
+        self._template = template
+        self._buffer = TextBuffer(recorder.redactor)
+        self._reader = None if file is None else FileReader(file.fileno())
+
+    def __enter__(self) -> Stream:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def write(self, text: str, omitted_bytes: int = 0) -> None:
+        """Add text. `omitted_bytes` is the size of what the caller has left out before it."""
+        with self._recorder._lock:
+            if omitted_bytes:
+                self._buffer.skip(omitted_bytes)
+            self._buffer.write(text)
+
+    def close(self) -> None:
+        """Record the rest of the text."""
+        with self._recorder._lock:
+            if self in self._recorder._streams:
+                del self._recorder._streams[self]
+                self._drain(is_final=True)
+
+    def _drain(self, *, is_final: bool) -> None:
+        if not self._recorder._outboxes:
+            return
+        if self._reader is not None:
+            with suppress(OSError):
+                self._reader.read_into(self._buffer)
+        for text, omitted in self._buffer.take(is_final=is_final):
+            for start in range(0, len(text) or 1, KEPT_CHARS):  # each fits into an entry, in any script
+                part = text[start : start + KEPT_CHARS]
+                entry = structs.replace(self._template, text=part, omitted_bytes=0 if start else omitted)
+                self._recorder._put(entry)

@@ -1,0 +1,115 @@
+"""Turn text that arrives in chunks into redacted pieces of limited size.
+
+A secret can be split between two chunks, or cut where text is omitted. So an incomplete line is held back,
+and a margin beyond each cut is searched for secrets before it is dropped.
+"""
+
+from __future__ import annotations
+
+import os
+from codecs import getincrementaldecoder
+from typing import Final, NamedTuple
+
+from tessera.core.terminal_text import strip_escapes
+from tessera.swarm.transcript.redaction import Redactor, excerpt, unfinished_key
+
+KEPT_CHARS: Final = 16_000  # at each end of a long text
+MARGIN_CHARS: Final = 8_000  # more than the longest secret
+WINDOW_CHARS: Final = KEPT_CHARS + MARGIN_CHARS
+
+
+class Piece(NamedTuple):
+    """Redacted text, and the number of bytes that were omitted before it."""
+
+    text: str
+    omitted_bytes: int = 0
+
+
+class TextBuffer:
+    """Holds the beginning and the end of what was written since the last `take`."""
+
+    def __init__(self, redactor: Redactor) -> None:
+        self._redactor = redactor
+        self._taken = ""  # the end of the earlier text, in which a secret may have begun
+        self._head: str | None = None  # the text before the gap, if there is one
+        self._gap_bytes = 0
+        self._text = ""
+
+    def write(self, text: str) -> None:
+        """Add text."""
+        self._text += text
+        if len(self._text) > 2 * WINDOW_CHARS:
+            self._text, tail = self._text[:-WINDOW_CHARS], self._text[-WINDOW_CHARS:]
+            self.skip(0)
+            self._text = tail
+
+    def skip(self, size: int) -> None:
+        """Record that `size` bytes are missing before the next text."""
+        if self._head is None:
+            self._head, self._text = self._text[:WINDOW_CHARS], self._text[WINDOW_CHARS:]
+        self._gap_bytes += size + size_of(self._text)
+        self._text = ""
+
+    def take(self, *, is_final: bool) -> list[Piece]:
+        """Return the text that is safe to store. With `is_final`, nothing is held back."""
+        pieces, omitted = [], 0
+        text, start = self._taken + _plain(self._text), len(self._taken)
+        if self._head is not None:
+            head, text = _plain(self._head), text[start:]
+            end = head.rfind("\n", len(head) // 2, len(head) * 2 // 3) + 1 or len(head) * 2 // 3
+            pieces.append(Piece(self._redacted(self._taken + head, start, start + end)))
+            start = text.find("\n", len(text) // 3, len(text) // 2) + 1 or len(text) // 3
+            omitted = size_of(head[end:]) + self._gap_bytes + size_of(text[:start])
+        end = len(text)
+        if not is_final:
+            end = max(text.rfind("\n", 0, unfinished_key(text)) + 1, end - MARGIN_CHARS, start)
+        pieces.append(Piece(self._redacted(text, start, end), omitted))
+        self._taken, self._text = text[max(0, end - MARGIN_CHARS) : end], _unread(self._text, text, end)
+        self._head, self._gap_bytes = None, 0
+        return [piece for piece in pieces if piece.text or piece.omitted_bytes]
+
+    def _redacted(self, text: str, start: int, end: int) -> str:
+        spans = self._redactor.spans(text) if start < end else []
+        start = next((last for first, last in spans if first < start < last), start)  # is marked or omitted
+        return excerpt(text, spans, start, end) if start < end else ""
+
+
+class FileReader:
+    """Reads what processes add to an open file, without moving the offset that they share."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._offset = 0
+        self._decoder = getincrementaldecoder("utf-8")(errors="replace")
+
+    def read_into(self, buffer: TextBuffer) -> None:
+        """Write the new text to a buffer. The middle of a large amount is not even read."""
+        size = os.fstat(self._descriptor).st_size
+        self._offset = min(self._offset, size)  # `> /dev/stdout` truncates the file
+        if size - self._offset > 2 * WINDOW_CHARS:
+            self._read(buffer, WINDOW_CHARS)
+            buffer.skip(size - WINDOW_CHARS - self._offset)
+            self._offset = size - WINDOW_CHARS
+        self._read(buffer, size - self._offset)
+
+    def _read(self, buffer: TextBuffer, size: int) -> None:
+        data = os.pread(self._descriptor, size, self._offset)
+        self._offset += len(data)
+        buffer.write(self._decoder.decode(data))
+
+
+def size_of(text: str) -> int:
+    """Return a text's size in UTF-8."""
+    return len(text) if text.isascii() else len(text.encode(errors="replace"))
+
+
+def _plain(text: str) -> str:
+    """Remove what could hide a secret from the search, or cannot be stored."""
+    return strip_escapes(text).replace("\0", "").encode(errors="replace").decode()
+
+
+def _unread(raw: str, plain: str, start: int) -> str:
+    """Return `plain[start:]`, followed by the escape sequence at the end of `raw` if that is incomplete."""
+    _, escape, rest = raw[-100:].rpartition("\x1b")
+    is_incomplete = escape and not strip_escapes(f"{escape}{rest}m").endswith("m")
+    return plain[start:].removesuffix(escape) + escape + rest if is_incomplete else plain[start:]

@@ -1,0 +1,64 @@
+"""Prepare transcripts for people. The CLI and the web UI show the same blocks."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from tessera.core.terminal_text import reveal_controls
+from tessera.transcripts.models import TranscriptEntry
+
+_STREAMED: Final = ("prompt", "message", "thought", "output")
+RESULTS: Final = ("output", "exit", "permission")
+_COMPARED_CHARS: Final = 150  # a label is a shortened command
+
+
+class Block(NamedTuple):
+    """An entry as it is shown.
+
+    Attributes:
+        entry: The stored entry.
+        text: Its text, without control characters.
+        about: The step or command that it belongs to, if the entries above it do not show that.
+        continues: True if it continues the text above it.
+    """
+
+    entry: TranscriptEntry
+    text: str
+    about: str
+    continues: bool
+
+
+class Layout:
+    """Turns the consecutive entries of one task into blocks."""
+
+    def __init__(self) -> None:
+        self._previous: TranscriptEntry | None = None
+        self._subject = ""  # the call whose results would come next
+
+    def block(self, entry: TranscriptEntry) -> Block:
+        """Return the block for the next entry."""
+        previous, self._previous = self._previous, entry
+        continues = (
+            previous is not None
+            and entry.kind in _STREAMED
+            and (previous.attempt, previous.kind, previous.label) == (entry.attempt, entry.kind, entry.label)
+        )
+        label = entry.label[:_COMPARED_CHARS]
+        is_obvious = entry.kind in RESULTS and self._subject.startswith(label)
+        if not is_obvious:
+            is_call = entry.kind in ("command", "tool")
+            self._subject = label or (" ".join(entry.text[:1_000].split()) if is_call else "")
+        about = "" if is_obvious or continues else reveal_controls(entry.label)
+        return Block(entry, _readable(entry), about, continues)
+
+
+def omission(size: int) -> str:
+    """Return the line that stands for omitted text."""
+    return f"[{size:,} bytes omitted]"
+
+
+def _readable(entry: TranscriptEntry) -> str:
+    lines = entry.text.removesuffix("\n").split("\n")
+    if entry.kind == "output":  # a progress bar redraws its line
+        lines = [line.rstrip("\r").rpartition("\r")[2] for line in lines]
+    return reveal_controls("\n".join(lines)).expandtabs(4)
