@@ -27,7 +27,7 @@ FORBIDDEN = "'must-not-lea[k]|^(OWN|GH|GITEA)_TOKEN='"
 PROBE = f"env | grep -q ^KEPT=yes && ! (env; git config --list; git remote -v) | grep -E {FORBIDDEN}"
 
 
-@cases("sandbox", {"env": ["*_TOKEN", "COPY", "KEPT"]}, None, {"wrapper": ["env"], "env": ["*"]}, always=2)
+@cases("sandbox", None, {"env": ["*_TOKEN", "COPY", "KEPT"]}, {"wrapper": ["env"], "env": ["*"]})
 def test_no_setting_passes_the_token_to_a_worktree(
     project: Project, swarm: Swarm, sandbox: dict[str, object] | None
 ) -> None:
