@@ -14,6 +14,8 @@ import tessera
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.reviews.models import Review, review_in
 from tessera.swarm.review import stage
+from tessera.swarm.supervisor import summary, task_status
+from tessera.swarm.supervisor.advice import Advice
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.landings import LANDINGS, files, finish, outcome
 from tests.swarm.project import AGENT, Project
@@ -104,6 +106,8 @@ def test_the_agent_requests_changes_and_the_branch_cannot_steer_it(
     assert "Name this number." in fourth
     assert "Your answer was" not in fourth
     assert "approved by sh, reviewer agent: Do one" in messages
+    transcript = "".join(entry.text for entry in project.store.transcript("land:one").entries)
+    assert all(part in transcript for part in ("Review of ", "Be strict.", "On second thought"))
     assert review_of(project, "again1:one").approvers == ("sh, reviewer agent",)
     assert "a.py" in project.files()
     assert "planted.txt" not in project.files()
@@ -179,6 +183,11 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     status = json.loads(cli.run("status", "--json"))["attention"]
     assert [(each["type"], each["command"]) for each in status] == [("review", "tessera review show one")]
     assert "Do one" in cli.run("review", "list")
+    by_queue = {QUEUE: task_status.of_queue(project.store, QUEUE)}
+    assert (
+        next(summary.lines(project.store, by_queue, Advice()))
+        == "needs review: Do one: tessera review show one"
+    )
     shown = cli.run("review", "show", "one")
     assert "The reviewer still requests changes after 1 round." in shown
     assert "    1       -old = 0\n          1 +x = 2 # \\u202e\\x1b[2K\n          » sh: Too small.\n" in shown
@@ -259,6 +268,24 @@ def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProc
     cli.run("review", "approve", "last")
     project.git("reset", "--quiet", "--hard", "main~")
     assert "needs review: Do last (9 files" in swarm.land(strategy="squash")  # landed.txt would land with it
+    cli.run("review", "approve", "last", "--commit", review.commit)
+    assert "whose landing was cancelled: tessera/unlanded/1" in swarm.land(strategy="squash")
+
+
+@long_only
+def test_work_that_lands_with_another_branch_needs_no_second_review(
+    project: Project, swarm: Swarm, cli: InProcess
+) -> None:
+    swarm.sections["review"] = {"person": True}
+    swarm.task("first", "echo 1 > first.txt")
+    swarm.task("second", "echo 2 > second.txt", depends_on=["first"])
+    swarm.drain(strategy="squash")
+    cli.run("review", "approve", "second")
+
+    swarm.land(strategy="squash")
+
+    assert outcome(project, "first")["landed"] == outcome(project, "second")["landed"]
+    assert "Nothing is waiting" in cli.run("review", "list")
 
 
 def test_the_author_cannot_approve(

@@ -53,6 +53,7 @@ _KEY: Final = re.compile(r"[\x21-\x7e]{1,512}")
 _VISIBLE: Final = re.compile(r"[\x21-\x7e]+")
 _PLAIN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]*")
 _PATH_FIELD: Final = re.compile(r"\{(\w+)\}")
+_ANSWERS: Final = {"answer": "answer", "resume": "input"}  # the field with the answer, by operation
 _WAITS: Final = ("wait_seconds", "wait")
 _HEADER_NAMES: Final = {
     "idempotency_key": "Idempotency-Key",
@@ -148,6 +149,10 @@ class Wire:
                 f"{operation} is not available over HTTP; open the store directly on its machine"
             )
         fields = _without_nulls(row, msgspec.json.decode(document, type=dict[str, Raw]))
+        if (answer := fields.get(_ANSWERS.get(operation, ""))) and b'"decision"' in bytes(answer):
+            from tessera.queue import review_authors  # deferred: only a verdict on a review needs it
+
+            review_authors.refuse_in_client(msgspec.json.decode(answer))
         waits = sum(_seconds(fields.get(name)) for name in _WAITS)
         is_repeatable = repeatable(row, fields)
         headers = self._headers(row, document, fields)

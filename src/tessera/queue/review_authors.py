@@ -14,6 +14,7 @@ from tessera.access.grants import Caller
 from tessera.core.errors import Forbidden
 from tessera.core.names import EVENT_TYPES
 from tessera.core.states import DONE
+from tessera.core.worktree_owner import is_agents_process
 from tessera.queue import event_search, tasks
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
@@ -38,10 +39,7 @@ def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow,
     if _TAG not in schema or not (task_ids := named_in(msgspec.json.decode(schema))):
         return
     if caller.is_agent:
-        raise Forbidden(
-            "an agent cannot decide on a review, and this command runs in an agent's environment or worktree",
-            next="A person must decide, in a terminal in their own checkout or in the web UI.",
-        )
+        raise _from_agent()
     if caller.key_id is None and worker is None:
         return
     for key_id, name in _authors(tx, parked, task_ids):
@@ -52,6 +50,21 @@ def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow,
             )
         if name is not None and name == worker:
             raise Forbidden("this worker wrote the change, so it cannot decide on its review")
+
+
+def refuse_in_client(answer: Any) -> None:
+    """Raise `Forbidden` if an agent's process is about to send a verdict. A service cannot detect that."""
+    match answer:
+        case {"commit": str(commit), "decision": "approve" | "reject" | "request-changes", **others}:
+            if len(commit) in (40, 64) and others.keys() <= {"comment", "comments"} and is_agents_process():
+                raise _from_agent()
+
+
+def _from_agent() -> Forbidden:
+    return Forbidden(
+        "an agent cannot decide on a review, and this command runs in an agent's environment or worktree",
+        next="A person must decide, in a terminal in their own checkout or in the web UI.",
+    )
 
 
 def _authors(

@@ -106,6 +106,13 @@ class Review(Struct, frozen=True, omit_defaults=True):
         return f"git diff {self.onto[:COMMIT_CHARS_SHOWN]}...{self.short_commit}"
 
 
+def without_diff(checkpoint: Any) -> Any:
+    """Return a decoded checkpoint for display, without the compressed diff of its review."""
+    if review_in(checkpoint) is None:
+        return checkpoint
+    return checkpoint | {CHECKPOINT_KEY: checkpoint[CHECKPOINT_KEY] | {"packed_diff": "…"}}
+
+
 def review_in(checkpoint: Any) -> Review | None:
     """Return the review in a landing's decoded checkpoint, or None if there is none."""
     try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 from click.testing import CliRunner
@@ -17,7 +18,7 @@ from tests.support.reviews import COMMIT, park_for_review
 
 
 def test_a_person_comments_on_lines_and_decides_once(
-    service: RunningService, queue: str, ui_client: Callable[..., UiClient]
+    service: RunningService, queue: str, ui_client: Callable[..., UiClient], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     task, url, author_key = f"{queue}-task", f"http://{HOST}:{service.port}", service.key(name="bot")
     with tessera.open(str(service.store)) as store, Client(url, author_key) as author:
@@ -28,6 +29,12 @@ def test_a_person_comments_on_lines_and_decides_once(
     path, ui, as_author = f"/work/reviews/{question_id}", ui_client(key), ui_client(author_key)
     shown = CliRunner().invoke(main, ["review", "show", task, "--store", url], env={"TESSERA_KEY": key})
     assert "11 +    if not lines:" in shown.output
+
+    with monkeypatch.context() as patch, Client(url, key) as agent:
+        patch.setenv("TESSERA_WORKTREE", "/worktree")
+        for send in (partial(agent.answer, question_id), partial(agent.resume, f"land:{task}")):
+            with pytest.raises(Forbidden, match="an agent cannot decide"):
+                send({"commit": COMMIT, "decision": "approve"})
 
     for entrance in (f"/work/tasks/land:{task}", f"/work/questions/{question_id}"):
         assert ui.http.get(entrance).headers["location"] == path

@@ -12,6 +12,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.safe_text import visible
 from tessera.queue.input_schema import is_absent, template
 from tessera.reviews import questions as review_questions
+from tessera.reviews.models import without_diff
 
 
 @view
@@ -123,7 +124,9 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
         "last attempt": None
         if progress is None
         else f"{progress_text(progress)}, at {text_layout.moment(progress.told_at)}",
-        "checkpoint": None if answer.checkpoint is None else text_layout.pretty(answer.checkpoint),
+        "checkpoint": None
+        if answer.checkpoint is None
+        else text_layout.pretty(without_diff(answer.checkpoint)),
     }
 
 

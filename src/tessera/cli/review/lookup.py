@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
-from tessera.core.worktree_owner import is_agents_process
 from tessera.reviews import questions
 from tessera.reviews.models import Review, Verdict, review_in
 from tessera.swarm import blockers
@@ -78,11 +77,6 @@ class Pending:
 
     def decide(self, store: Tessera, verdict: Verdict) -> Decided:
         """Answer the question. The store refuses the author, and a review that was already decided."""
-        if is_agents_process():  # a service cannot see that
-            raise Forbidden(
-                "an agent cannot decide on a review, and this command runs in an agent's environment or"
-                " worktree: run it in your own checkout"
-            )
         store.answer(self.question.question_id, questions.answer_for(self.review, verdict))
         return Decided(self.task_id, self.review.commit, self.review.title, verdict)
 

@@ -72,7 +72,7 @@ def create_worker(
 
         assert forge is not None
         pull_requests = PullRequestTarget(spec, forge, repository, checker, destination, say, runtime)
-        stages.insert(1, pull_requests.follow)
+        stages[1:] = [pull_requests.follow, pull_requests.closing(review)]
         target: Target = pull_requests
     else:
         target = MergeQueue(repository, checker, destination, turns, say, runtime)

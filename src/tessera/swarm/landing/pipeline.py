@@ -125,6 +125,10 @@ class Pipeline:
                 lineage = tasks.lineage_of(candidate.context.store, candidate.task)
                 task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
                 self._clean_up(candidate, outcome, task_ids)
+                if candidate.work.includes and not outcome.left_out:
+                    from tessera.swarm.review import included  # deferred: most landings include nothing
+
+                    included.withdraw_reviews(candidate)
                 if not self._quiet:
                     self._say(f"landed: {candidate.title} ({_size_and_cost(candidate, outcome, task_ids)})")
         return msgspec.to_builtins(outcome)

@@ -18,6 +18,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
+from tessera.reviews.models import review_in
 from tessera.swarm.landing import outcomes
 from tessera.swarm.runners.work import RETURNED, Returned, split_brief, stored_output
 from tessera.transcripts.related_tasks import derived_id
@@ -151,6 +152,8 @@ def _landing_state(store: Tessera, task: TaskView) -> str:
     if landing.state != "done":
         return landing.state
     outcome = outcomes.parse(stored_output(store, landing.task_id))
+    if isinstance(outcome, outcomes.Refused) and review_in(store.handover(landing.task_id).checkpoint):
+        return "cancelled"  # a reviewer has rejected it
     if not isinstance(outcome, outcomes.SentBack):
         return "landed" if isinstance(outcome, outcomes.Landed) else landing.state
     again = store.task(outcome.sent_back_as, follow=True)

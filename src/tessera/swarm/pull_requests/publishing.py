@@ -32,11 +32,18 @@ def push(visit: Visit) -> Outcome | None:
             return Postponed()  # a cancelled landing must not start an agent
         if record.head is not None:
             return msgspec.structs.replace(outcome, pull_request=visit.record_for_agent())
-    elif isinstance(outcome, Refused) and record.number is not None:
-        text = "A person has refused the agent's latest changes, which ends the task."
-        texts.comment_once(visit.forge, record.number, "refused", visit.candidate.task.task_id, text)
-        visit.forge.close_pull_request(record.number)
+    elif isinstance(outcome, Refused):
+        return close(visit, outcome)
     return outcome
+
+
+def close(visit: Visit, refused: Refused) -> Refused:
+    """Close the pull request, if there is one, because a person has refused the round's work."""
+    if (number := visit.state.record.number) is not None:
+        text = "A person has refused the agent's latest changes, which ends the task."
+        texts.comment_once(visit.forge, number, "refused", visit.candidate.task.task_id, text)
+        visit.forge.close_pull_request(number)
+    return refused
 
 
 def _push(visit: Visit) -> Outcome | None:

@@ -19,7 +19,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.outcomes import Landed, Outcome, Postponed, Refused
-from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.pipeline import Candidate, Stage
 from tessera.swarm.pull_requests import activity, feedback, merging, publishing, rounds, texts
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.branch import Branches, describe_conflicts
@@ -63,15 +63,25 @@ class PullRequestTarget:
         visit = Visit(self._services, candidate)
         return None if visit.is_first else self._run(visit, may_push=False)
 
+    def closing(self, stage: Stage) -> Stage:
+        """Wrap a stage, so that the pull request is closed if that stage refuses the work."""
+
+        def wrapped(candidate: Candidate) -> Outcome | None:
+            if isinstance(outcome := stage(candidate), Refused):
+                return self._run(Visit(self._services, candidate), may_push=False, refused=outcome)
+            return outcome
+
+        return wrapped
+
     def land(self, candidate: Candidate) -> Outcome:
         """Push the work, open its pull request, and do whatever that needs next."""
         outcome = self._run(Visit(self._services, candidate), may_push=True)
         assert outcome is not None
         return outcome
 
-    def _run(self, visit: Visit, *, may_push: bool) -> Outcome | None:
+    def _run(self, visit: Visit, *, may_push: bool, refused: Refused | None = None) -> Outcome | None:
         try:
-            outcome = self._step(visit, may_push=may_push)
+            outcome = publishing.close(visit, refused) if refused else self._step(visit, may_push=may_push)
         except ForgeUnavailable as error:
             if not self._is_unavailable:
                 self._services.say(f"waiting for the forge: {error}")

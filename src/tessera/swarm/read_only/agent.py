@@ -14,6 +14,7 @@ from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.usage_limits import LimitSignal, quotes_limit
 from tessera.swarm.sandbox.choice import HINT
+from tessera.swarm.transcript import recording
 from tessera.swarm.workspace import strays
 from tessera.swarm.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
 from tessera.worker.agent_runs import AgentRun, parse_run
@@ -89,6 +90,9 @@ class CommandAgent:
             self._transcript += f"\nYour answer was:\n\n{self.answer}\n\n"
         self._transcript, self.answer = f"{self._transcript}{prompt}\n", ""
         line, named = named_programs.locate_in_shell(choice.runs, workspaces, worktree)
+        recorder = recording.current()
+        recorder.add("prompt", prompt)
+        recorder.add("command", choice.runs)
         with (
             program_access(workspaces, worktree, choice.name, model=choice.model) as granted,
             tempfile.TemporaryFile() as stdin,
@@ -107,9 +111,11 @@ class CommandAgent:
                 ("/bin/sh", "-c", line), env=env, stdin=stdin, stdout=stdout, stderr=stderr
             )
             try:
-                await child.wait_async()
+                with recorder.stream("output", file=stdout), recorder.stream("output", file=stderr):
+                    await child.wait_async()
             finally:
                 code = await child.stop_async(strays.GRACE_SECONDS)
+                recorder.add_exit(code)
                 stdout.seek(0)
                 printed = stdout.read(ANSWER_BYTES_MAX)
                 run = parse_run(printed.split(b"\n"))

@@ -32,6 +32,7 @@ from tessera.swarm.runners.usage_limits import is_limit, paused_until
 from tessera.swarm.runners.work import Cause, split_brief
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context
 
@@ -98,11 +99,13 @@ class Reviewer:
             Stopped: The worker is shutting down.
         """
         review_id = self._runtime.new_id("rv_")
+        recorder = recording.current()
+        recorder.add("notice", f"Review of {preview.review.short_commit} by {self.name}")
         try:
             request = self._prepare(candidate, preview, review_id)
             asyncio.run(self._run(candidate.context, preview, review_id, request, save))
         except (CannotRun, SandboxUnavailable, OSError) as error:
-            raise Blocked(Kind.PROGRAM, f"the reviewer cannot start: {error}") from error
+            raise Blocked(Kind.PROGRAM, recorder.redact(f"the reviewer cannot start: {error}")) from error
         except OverBudget as error:
             raise GaveUp("has spent its budget for one review") from error
         except AgentError as error:
@@ -142,8 +145,10 @@ class Reviewer:
         request: str,
         save: Callable[[Verdict], object],
     ) -> None:
+        redact = recording.current().redact
+
         def report(line: str) -> None:
-            context.progress(f"{self.name} is reviewing: {line.strip()}"[:PROGRESS_CHARS_MAX])
+            context.progress(redact(f"{self.name} is reviewing: {line.strip()}")[:PROGRESS_CHARS_MAX])
 
         with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
             context.progress(f"{self.name} is reviewing")
@@ -173,9 +178,10 @@ class Reviewer:
         now_us = self._runtime.now_us()
         if not error.may_be_limit or (until_us := paused_until(str(error), error.limit, now_us)) is None:
             return
-        if self._accounts.pause(self._account, (until_us - now_us) / SECOND_US, str(error)):
+        reason = recording.current().redact(str(error))
+        if self._accounts.pause(self._account, (until_us - now_us) / SECOND_US, reason):
             self._say(
-                f"the reviewer has reached its account's usage limit: {error}\n"
+                f"the reviewer has reached its account's usage limit: {reason}\n"
                 f"Reviews wait until {rfc3339(until_us)[:16]} UTC. This does not count as a failure."
             )
         raise Limited from error
@@ -200,7 +206,7 @@ async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
         if is_limit(agent.answer):
             raise AgentError(agent.answer)
         try:
-            return prompt.verdict_in(review_id, agent.answer)
+            return prompt.verdict_in(review_id, recording.current().redact(agent.answer))
         except ValueError as problem:
             request = prompt.correction(review_id, str(problem))
     raise GaveUp(f"gave no readable verdict in {ANSWERS_MAX} answers")

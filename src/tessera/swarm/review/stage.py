@@ -10,12 +10,11 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.safe_text import shortened
@@ -30,10 +29,12 @@ from tessera.swarm.landing.outcomes import NeedsApproval, NeedsChanges, Outcome,
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.read_only.agent import AgentError
 from tessera.swarm.review import feedback, preview
+from tessera.swarm.review.included import WITHDRAWN
 from tessera.swarm.review.preview import Preview
 from tessera.swarm.review.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
 from tessera.swarm.runners.work import Cause, fitted
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context
 
@@ -71,6 +72,11 @@ class ReviewStage:
         review, work = _saved(candidate), candidate.work
         onto = self._target()
         if provenance.landed_as(self._git, work.commit, onto, *work.bases):
+            answer = review and _answer(candidate.context, review)
+            if answer and answer[0].decision != APPROVE:
+                self._say(
+                    f"warning: {candidate.title}: the verdict came too late, because the work has landed"
+                )
             return None
         if review is not None and (objection := self._objection(candidate, review)):
             return objection
@@ -134,7 +140,10 @@ class ReviewStage:
         except GaveUp as reason:
             _save(context, replace(review, escalation=f"The reviewer {reason}."))
         except AgentError as error:
-            failures, cause = review.failures + 1, shortened(str(error), ESCALATION_BYTES_MAX)
+            failures, cause = (
+                review.failures + 1,
+                shortened(recording.current().redact(str(error)), ESCALATION_BYTES_MAX),
+            )
             if failures < FAILURES_MAX:
                 _save(context, replace(review, failures=failures))
                 blockers.resolve(context)
@@ -196,7 +205,7 @@ def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
     """Return a person's verdict on exactly this commit and diff, with the person's name."""
     schema = questions.schema_for(review)
     for asked in reversed(context.store.questions(context.lease.task_id, limit=PAGE_MAX).questions):
-        if asked.answer_schema == schema and asked.answered_at is not None:
+        if asked.answer_schema == schema and asked.answered_at and asked.answered_by != WITHDRAWN:
             return questions.verdict_in(asked.answer), asked.answered_by or "the store's owner"
     return None
 
@@ -206,16 +215,5 @@ def _save(context: Context, review: Review) -> None:
 
 
 def _saved(candidate: Candidate) -> Review | None:
-    """Return the review of the candidate's commit. A requeued landing takes it over from its predecessor."""
-    context = candidate.context
-    store, own_id = context.store, context.lease.task_id
-    task_id: str | None = own_id
-    with suppress(NotFound):  # retention has removed the predecessor
-        while task_id is not None:
-            review = review_in(store.handover(task_id).checkpoint)
-            if review is not None and review.commit == candidate.work.commit:
-                if task_id != own_id:
-                    _save(context, review)
-                return review
-            task_id = store.task(task_id).requeued_from
-    return None
+    review = review_in({CHECKPOINT_KEY: checkpoint.read(candidate.context, CHECKPOINT_KEY)})
+    return review if review and review.commit == candidate.work.commit else None

@@ -1,0 +1,26 @@
+"""Withdraw the reviews of work that has landed as part of another, reviewed branch."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from tessera.core.errors import TesseraError
+from tessera.reviews import questions
+from tessera.reviews.models import APPROVE
+from tessera.swarm import blockers
+
+if TYPE_CHECKING:
+    from tessera.swarm.landing.pipeline import Candidate
+
+WITHDRAWN: Final = "Tessera (landed with another task)"  # the author of an answer that approves nothing
+
+
+def withdraw_reviews(landed: Candidate) -> None:
+    """Resume the landings that wait for a review of commits which `landed` includes."""
+    store = landed.context.store
+    with suppress(TesseraError):  # this key may not answer, so they end after a person's verdict
+        for asked in list(blockers.all_open_questions(store, landed.context.lease.queue)):
+            schema = asked.answer_schema
+            if questions.task_of(schema) and (commit := questions.commit_of(schema)) in landed.work.includes:
+                store.answer(asked.question_id, {"commit": commit, "decision": APPROVE}, worker=WITHDRAWN)
