@@ -58,7 +58,7 @@ class Mirror:
     def __init__(self, url: str) -> None:
         if not url.startswith(("http://", "https://")):
             raise InvalidRequest("the mirror node's URL must start with http:// or https://")
-        transport = httpx.HTTPTransport(proxy=proxy_for(url))
+        transport = httpx.HTTPTransport(verify=url.startswith("https:"), proxy=proxy_for(url))
         self._client = httpx.Client(base_url=url.rstrip("/"), timeout=SECONDS_MAX, transport=transport)
 
     def messages(self, topic_id: str, after: int = 0, limit: int = MIRROR_PAGE_MAX) -> list[TopicMessage]:

@@ -50,7 +50,9 @@ class UiClient:
     def __init__(self, service: RunningService) -> None:
         self._service = service
         hooks = {"response": [self._keep_cookies]}
-        self.http = httpx.Client(base_url=f"http://{HOST}:{service.port}", timeout=40, event_hooks=hooks)
+        self.http = httpx.Client(
+            base_url=f"http://{HOST}:{service.port}", timeout=40, event_hooks=hooks, verify=False
+        )
 
     def _keep_cookies(self, _: httpx.Response) -> None:
         for cookie in self.http.cookies.jar:
