@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from psycopg.conninfo import conninfo_to_dict
 
 import tessera
 from tessera.testing import World, temporary_store
@@ -129,4 +130,19 @@ def postgres() -> Iterator[str]:
 def dsn(postgres: str) -> Iterator[str]:
     """The DSN of a new, empty database."""
     with database(postgres) as dsn:
+        yield dsn
+
+
+@pytest.fixture(scope="session")
+def template_database(postgres: str) -> Iterator[str]:
+    """The name of a database with a new store. Copying it is faster than creating the schema."""
+    with database(postgres) as dsn:
+        tessera.open(dsn, runtime=World().runtime()).close()
+        yield str(conninfo_to_dict(dsn)["dbname"])
+
+
+@pytest.fixture
+def store_dsn(postgres: str, template_database: str) -> Iterator[str]:
+    """The DSN of a new, empty store."""
+    with database(postgres, template=template_database) as dsn:
         yield dsn

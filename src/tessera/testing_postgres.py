@@ -224,14 +224,17 @@ class Server:
 
 
 @contextmanager
-def database(server: str) -> Iterator[str]:
+def database(server: str, *, template: str = "template0") -> Iterator[str]:
     """Create an empty database and yield its DSN. The database is dropped on exit, even if still in use.
 
-    `server` is a DSN that connects as a role with permission to create databases.
+    `server` is a DSN that connects as a role with permission to create databases. With `template`, the new
+    database is a copy of the database with that name, which must have no open connections.
     """
     name = real_runtime().new_id("tessera_test_")
     with psycopg.connect(server, autocommit=True) as connection:
-        connection.execute(sql.SQL("create database {} template template0").format(sql.Identifier(name)))
+        connection.execute(
+            sql.SQL("create database {} template {}").format(*map(sql.Identifier, (name, template)))
+        )
     try:
         yield on_database(server, name)
     finally:
