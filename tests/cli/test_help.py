@@ -40,6 +40,7 @@ WITHOUT_JSON = {
 WITHOUT_STORE = (
     "tessera init",
     "tessera down",
+    "tessera signing-key",
     "tessera alerts rules",
     "tessera alerts test",
     "tessera wake serve",

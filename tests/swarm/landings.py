@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import subprocess
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from tessera.swarm import blockers
-from tessera.swarm.config import Landing
+from tessera.swarm.attestation import archive
+from tessera.swarm.config import Landing, Provenance
 from tessera.swarm.landing.lander import create_worker
 from tessera.swarm.spec import WorkerSpec
 from tests.swarm.project import Project
@@ -61,11 +64,18 @@ def independent(count: int) -> dict[str, dict[str, str]]:
 
 
 @contextmanager
-def lander(project: Project, **settings: Any) -> Iterator[list[str]]:
+def lander(project: Project, publish: bool = False, **settings: Any) -> Iterator[list[str]]:
     """Run a lander with these `[landing]` settings in a thread. Yield the list of its messages."""
     messages: list[str] = []
     landing = Landing(**{"into": "main", "batch": 8} | settings)
-    spec = WorkerSpec("lander", str(project.path), (QUEUE,), landing=landing, poll_seconds=0.05)
+    spec = WorkerSpec(
+        "lander",
+        str(project.path),
+        (QUEUE,),
+        landing=landing,
+        poll_seconds=0.05,
+        provenance=Provenance(publish),
+    )
     with ThreadPoolExecutor(1) as pool:
         worker = create_worker(spec, project.store, messages.append)
         running = pool.submit(worker.run)
@@ -116,6 +126,14 @@ def problem(project: Project, name: str) -> str:
 def files(project: Project, *git_options: str) -> set[str]:
     """Return the names of the files on `main`, apart from those that every project has."""
     return set(project.git(*git_options, "ls-tree", "--name-only", "main").split()) - {"README", "user"}
+
+
+def predicates(project: Project, revision: str = "main") -> list[dict[str, Any]]:
+    """Return the predicates of a commit's statements, read without Tessera's code."""
+    commit = project.git("rev-parse", revision)
+    paths = [path for path in project.files(archive.REF) if commit in path]
+    envelopes = (json.loads(project.git("show", f"{archive.REF}:{path}")) for path in paths)
+    return [json.loads(base64.b64decode(envelope["payload"]))["predicate"] for envelope in envelopes]
 
 
 class RecordedCheck:

@@ -13,6 +13,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
+from tessera.swarm.attestation.verification import verify
 from tessera.swarm.issues.origin import ORIGIN
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.supervisor import summary, task_status
@@ -22,6 +23,7 @@ from tests.forges.proxy import LossyProxy
 from tests.forges.team import Json, Team
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.landings import predicates
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import LONG, QUEUE, QUEUES, long_only
 from tests.system.agents.waiting import until
@@ -120,6 +122,11 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert (files["a"], {"by-person", "meanwhile", "later", "unpushed"} - set(files)) == ("3\n", {"unpushed"})
     assert (outcome["landed"], outcome["approvers"]) == (pull["merge_commit_sha"], ["maintainer"])
     assert outcome["checked"][0]["tree"] == team.git("rev-parse", "origin/main^{tree}")
+    (facts,), approved = predicates(project, outcome["landed"]), pull["head"]["sha"]
+    assert (facts["pullRequest"], facts["receipt"]["taskId"]) == (pull["html_url"], "again2:a")
+    assert facts["approvals"] == [{"by": "maintainer", "via": "forge", "commit": approved}]
+    assert facts["ci"] == [{"name": mock.ANY, "result": "passed", "commit": approved}]
+    assert "`test ! -e broken` passed on this commit's tree" in cli.run("verify", outcome["landed"])
     assert pull["body"].startswith("A person's note.")
     until(lambda: team.issue(issue)["state"] == "closed", "the issue to be closed")
     assert (len(team.pulls()), len(lossy.dropped), team.issue(other)["state"]) == (1, 2, "open")
@@ -230,10 +237,30 @@ def test_work_that_comes_after_a_merge_is_kept(project: Project, swarm: ForgeSwa
     merge_with_own_message(team, pull["number"])
     swarm.reach("a", "landed", rounds=2)
     commit = swarm.outcome("a")["left_out"]
+    (facts,) = predicates(project)
+    assert (facts["leftOut"], facts["source"], facts["receipt"]["taskId"]) == (
+        commit,
+        project.outputs("a")[0]["commit"],
+        "a",
+    )
     assert project.git("show", f"{pull['head']['ref']}-later:a") == "2"
     assert remote_refs(swarm) == [f"refs/tessera/finished/{commit}"]
     assert commit in team.comments(pull["number"])[-1]["body"]
     assert (len(team.pulls()), team.files()["a"]) == (1, "1\n")
+
+
+def test_a_statement_covers_the_commits_that_the_forge_has_rebased(
+    project: Project, swarm: ForgeSwarm
+) -> None:
+    swarm.landing["strategy"] = "rebase"
+    swarm.task("a", "for name in one two; do echo 1 > $name; git add $name; git commit -qm $name; done")
+    pull = swarm.reach("a", "CI")
+    accept(swarm, pull)
+    swarm.team.push("main", {"later": "text"})
+    swarm.team.merge(pull["number"], "rebase")
+    swarm.reach("a", "landed")
+    statuses = [verdict.status for verdict in verify(project.path, "main~3..main").commits]
+    assert statuses == ["verified", "verified", "missing"]
 
 
 @long_only

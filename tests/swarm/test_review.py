@@ -17,7 +17,7 @@ from tessera.swarm.review import stage
 from tessera.swarm.supervisor import summary, task_status
 from tessera.swarm.supervisor.advice import Advice
 from tests.swarm.cli_runner import InProcess, advice_in
-from tests.swarm.landings import LANDINGS, files, finish, outcome
+from tests.swarm.landings import LANDINGS, files, finish, outcome, predicates
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import QUEUE, Swarm, long_only
 
@@ -217,6 +217,10 @@ def test_a_person_decides_on_each_commit_after_the_agent(
 
     assert "landed: Do one" in swarm.land()
     agent, person = review_of(project, "again2:one").approvers
+    (facts,), commit = predicates(project), review_of(project, "again2:one").commit
+    assert facts["approvals"] == [
+        {"by": name, "via": "tessera", "commit": commit} for name in (agent, person)
+    ]
     assert (agent, person.partition(" ")[2]) == ("sh, reviewer agent", "(tessera review approve)")
     assert (project.git("show", "main:a.py"), len(reviewer.prompts)) == ("x = 3", 3)
 

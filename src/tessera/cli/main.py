@@ -57,6 +57,7 @@ COMMANDS: Final[Headings] = {
         "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a live session or open a task's conversation."),
         "review": ("review.commands", "Approve, reject or request changes to agents' branches."),
+        "signing-key": ("maintenance.provenance", "Print the public key that signs this machine's landings."),
         "land": ("workers.land", "Merge the agents' finished branches, one at a time."),
     },
     "Workers": {
@@ -91,7 +92,7 @@ COMMANDS: Final[Headings] = {
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
-        "verify": ("maintenance.commands", "Check the integrity of the stored data."),
+        "verify": ("maintenance.commands", "Check the stored data, or the provenance of commits."),
         "backup": ("maintenance.commands", "Back up the store while it is in use."),
         "restore": ("maintenance.commands", "Restore a store from a backup."),
         "export": ("maintenance.export_store", "Export the store or some of its queues as JSON Lines."),

@@ -236,6 +236,12 @@ def uses_pull_requests(forge: Forge | None) -> bool:
     return forge is not None and forge.pull_requests is not None
 
 
+class Provenance(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[provenance]` section: the signed statements about landings are published on a branch."""
+
+    publish: bool = True
+
+
 class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     """The contents of `swarm.toml`."""
 
@@ -245,6 +251,7 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     sandbox: Sandbox | None = None
     review: Review = Review()
     forge: Forge | None = None
+    provenance: Provenance = Provenance(publish=False)
     budgets: dict[Name, Budget] = {}  # by queue
     port: Annotated[int, Meta(ge=0, le=65_535)] | None = None  # of the web UI; 0 picks a free one
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from tessera.swarm.config import Agents, Budget, Forge, Landing, Review, Sandbox, Workspace
+from tessera.swarm.config import Agents, Budget, Forge, Landing, Provenance, Review, Sandbox, Workspace
 
 
 class WorkerSpec(Struct, frozen=True):
@@ -25,3 +25,4 @@ class WorkerSpec(Struct, frozen=True):
     sandbox: Sandbox | None = None
     review: Review = Review()
     forge: Forge | None = None
+    provenance: Provenance = Provenance(publish=False)

@@ -48,6 +48,15 @@ def _existing(url: str) -> Iterator[Tessera]:
 
 
 @click.command()
+@click.argument("commit", required=False)
+@click.option(
+    "--key",
+    "keys",
+    multiple=True,
+    metavar="KEY|FILE",
+    help="With COMMIT: trust only this public key, or those in this file. May be repeated.",
+)
+@click.option("--receipts", is_flag=True, help="With COMMIT: also compare the receipts with the store.")
 @click.option(
     "--root",
     "roots",
@@ -58,17 +67,35 @@ def _existing(url: str) -> Iterator[Tessera]:
 )
 @options.prints
 @options.takes_url
-def verify(url: str, emit: Any, roots: tuple[TextIO, ...]) -> None:
-    """Check the store's integrity.
+def verify(
+    url: str, emit: Any, commit: str | None, keys: tuple[str, ...], receipts: bool, roots: tuple[TextIO, ...]
+) -> None:
+    """Check the store's integrity, or the provenance of a commit.
 
-    Checks receipts, hashes, record versions, counts, leases, dependencies, the event log and the database
-    file. All checks use one snapshot, so workers can keep running. Nothing is repaired. Exits 1 if there are
-    problems, and lists the first few from each check.
+    Without COMMIT, checks receipts, hashes, record versions, counts, leases, dependencies, the event log and
+    the database file. All checks use one snapshot, so workers can keep running. Nothing is repaired. Exits 1
+    if there are problems, and lists the first few from each check.
+
+    With COMMIT, or a range of commits, checks each commit and its files against the statement that was signed
+    when it landed. This needs no store and no network. Trusts this machine's keys, and those in the git
+    setting `tessera.trustedKey`. Exits 1 if a commit fails or has no statement.
 
     \b
     Example:
       tessera verify --json
+      tessera verify v1.0..main --key team-keys.txt
     """
+    if commit is not None:
+        from tessera.cli.maintenance import provenance
+
+        if roots:
+            raise click.UsageError("--root checks the store: leave out COMMIT")
+        source = click.get_current_context().get_parameter_source("url")
+        compares = receipts or source is click.core.ParameterSource.COMMANDLINE
+        is_ok = provenance.verify(commit, keys, url if compares else None, emit)
+        raise click.exceptions.Exit(0 if is_ok else 1)
+    if keys or receipts:
+        raise click.UsageError("--key and --receipts need a commit, as in: tessera verify HEAD")
     with _existing(url) as store, progress() as on_progress:
         verified = store.verify(tell=on_progress, roots=[file.read() for file in roots])
     emit(verified)

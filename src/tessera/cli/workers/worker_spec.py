@@ -107,6 +107,7 @@ class Sections(TypedDict):
     sandbox: Sandbox | None
     review: Review
     forge: Forge | None
+    provenance: config.Provenance
 
 
 def sections(file: str | None, use_sandbox: bool | None, **landing_flags: str | bool | None) -> Sections:
@@ -122,7 +123,15 @@ def sections(file: str | None, use_sandbox: bool | None, **landing_flags: str | 
     overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}
     landing = Landing(**msgspec.structs.asdict(landing) | overrides)
     review, forge = (swarm.review, swarm.forge) if swarm else (Review(), None)
-    return Sections(workspace=workspace, landing=landing, sandbox=sandbox, review=review, forge=forge)
+    provenance = swarm.provenance if swarm else config.Provenance(publish=False)
+    return Sections(
+        workspace=workspace,
+        landing=landing,
+        sandbox=sandbox,
+        review=review,
+        forge=forge,
+        provenance=provenance,
+    )
 
 
 def _budgets(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:

@@ -87,17 +87,20 @@ class Remote:
         force = [f"--force-with-lease={HEADS}{branch}:{replacing}"] if replacing else []
         refspec = f"{commit}:{HEADS}{branch}"
         hooks = not self._clone.is_sandboxed  # a hook may run files that agents have landed
-        try:
-            with _hiding_credentials():
-                if not hooks:
-                    self._push_lfs_files(commit)
-                self._git.run(*_PUSH, *force, "--", self.name, refspec, hooks=hooks, timeout=NETWORK_SECONDS)
-        except GitError as error:
-            if _CANNOT_CONNECT.search(str(error)):
-                raise
-            raise PushRejected(error) from None
+        with _pushing():
+            if not hooks:
+                self._push_lfs_files(commit)
+            self._git.run(*_PUSH, *force, "--", self.name, refspec, hooks=hooks, timeout=NETWORK_SECONDS)
         with locked(self._clone.state / "fetch.lock"):
             self._git.succeeds("update-ref", "--create-reflog", self._fetched_ref(branch), commit)
+
+    def push_ref(self, ref: str, branch: str) -> None:
+        """Fast-forward the remote's branch to a ref of the user's repository, without running hooks.
+
+        Raise `PushRejected` if the push is rejected, and `GitError` if the remote is unreachable.
+        """
+        with _pushing():
+            self._git.run(*_PUSH, "--", self.name, f"{ref}:{HEADS}{branch}", timeout=NETWORK_SECONDS)
 
     def skips_hook(self) -> bool:
         """Return True if `push` does not run a `pre-push` hook that does more than upload Git LFS files."""
@@ -163,6 +166,18 @@ class Remote:
     def _fetched_ref(self, branch: str) -> str:
         """Return the ref whose reflog records where the remote's branch has been."""
         return FETCHED_REFS + hashlib.sha256(f"{self.name} {branch}".encode()).hexdigest()[:12]
+
+
+@contextmanager
+def _pushing() -> Iterator[None]:
+    """Raise `PushRejected` for an error of git, unless the remote is unreachable."""
+    try:
+        with _hiding_credentials():
+            yield
+    except GitError as error:
+        if _CANNOT_CONNECT.search(str(error)):
+            raise
+        raise PushRejected(error) from None
 
 
 @contextmanager

@@ -30,6 +30,10 @@ _REVIEW: Final = """\
 # person = true
 # program = "codex"         # a reviewer agent
 """
+_PROVENANCE: Final = """\
+[provenance]
+publish = true              # share each landing's signed statement on the branch tessera-provenance
+"""
 _BUDGET: Final = f"""\
 [budgets.{DEFAULT_QUEUE}]
 # day_usd = 50.0            # ask before spending more in one day
@@ -67,7 +71,7 @@ def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Fo
     ]
     workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.backend else "")
     landing = [_landing(choices, detected), _REVIEW, *([_forge(choices, forge)] if forge else [])]
-    return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, *landing, _BUDGET])
+    return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, *landing, _PROVENANCE, _BUDGET])
 
 
 def _sandbox(plan: SandboxPlan) -> str:

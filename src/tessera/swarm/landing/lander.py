@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -11,6 +12,7 @@ from typing import Any
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.queue.models import Lease
+from tessera.swarm.attestation.attester import Attester
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations, tasks
@@ -76,7 +78,8 @@ def create_worker(
         target: Target = pull_requests
     else:
         target = MergeQueue(repository, checker, destination, turns, say, runtime)
-    pipeline = Pipeline(repository, stages, target, say, quiet=quiet)
+    attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
+    pipeline = Pipeline(repository, stages, target, say, attester.record, quiet=quiet)
     worker = Worker(
         [tasks.define_queue_for(store, queue) for queue in spec.queues],
         store,
@@ -93,5 +96,10 @@ def create_worker(
         with recording.attempt(context, known_secrets.of_worker(spec)):
             return pipeline(lease, context)
 
-    worker.ask_before_claims(turns.may_claim)
+    async def may_claim() -> float:
+        if attester.is_due:
+            await asyncio.to_thread(attester.retry)
+        return await turns.may_claim()
+
+    worker.ask_before_claims(may_claim)
     return worker

@@ -1,7 +1,7 @@
 """The merge queue: check waiting branches together, and bisect when the check fails.
 
 Each waiting branch has a thread that holds the lease of its landing task. One of these threads at a time does
-the next step for all of them. No state has to survive a crash: the target's history shows what has landed.
+the next step for all of them. After a crash, the target's history shows what has landed.
 
 Why: docs/decisions/swarm.md#the-merge-queue
 """
@@ -22,7 +22,7 @@ from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.landing import tasks
+from tessera.swarm.landing import advances, tasks
 from tessera.swarm.landing.check import Checker, CheckFailure
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
@@ -160,6 +160,9 @@ class MergeQueue:
             work = candidate.work
             commit = base.tip and provenance.landed_as(git, work.commit, base.tip, *work.bases)
             commit = base.commit if candidate.is_unchanged else commit
+            advance = advances.read(candidate.context)
+            if advance and base.tip and git.is_ancestor(advance.commit, base.tip):
+                commit = advance.commit
             if commit and self._ticks.is_missing(base.commit, candidate):
                 self._unticked.add(candidate)
             elif commit:
@@ -223,8 +226,9 @@ class MergeQueue:
         failure = self._broken.tried.get(group[0].work.commit) if self._broken else None
         if failure is None and batch.tip not in (batch.base.tip, *self._passed):
             failure = self._check(batch.tip, group)
+            if failure is None:
+                self._passed.add(batch.tip)
         if failure is None:
-            self._passed.add(batch.tip)
             self._advance(batch)
         elif len(group) > 1:
             self._say(f"the check fails on {len(group)} branches together: bisecting")
@@ -237,7 +241,12 @@ class MergeQueue:
             self._blame(group[0], failure, batch.base)
 
     def _advance(self, batch: _Batch) -> None:
-        group = list(batch.tips)
+        group, base = list(batch.tips), batch.base.commit
+        check = self._repository.landing.check if batch.tip in self._passed else None
+        for candidate, commit in batch.tips.items():
+            only_ticks = candidate in self._unticked
+            advances.save(candidate.context, advances.Advance(base, commit, batch.tip, check, only_ticks))
+            base = commit
         if lost := [candidate for candidate in group if not tasks.is_held(candidate.context)]:
             self._decide(lost, Postponed())
         elif batch.tip == batch.base.tip or self._destination.advance(batch.base, batch.tip):

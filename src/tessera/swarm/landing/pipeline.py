@@ -79,14 +79,16 @@ class Pipeline:
         stages: Sequence[Stage],
         target: Target,
         say: Callable[[str], object],
+        attest: Callable[[Candidate, Landed], None],
         *,
         quiet: bool = False,
     ) -> None:
-        """With `quiet`, print nothing about branches that land."""
+        """`attest` records each landing. With `quiet`, print nothing about branches that land."""
         self._repository = repository
         self._stages = stages
         self._target = target
         self._say = say
+        self._attest = attest
         self._quiet = quiet
 
     def __call__(self, lease: Lease, context: Context) -> Any:
@@ -114,6 +116,8 @@ class Pipeline:
     def _conclude(self, candidate: Candidate, outcome: Outcome) -> Any:
         if isinstance(outcome, Postponed):
             return Release(outcome.seconds)
+        if isinstance(outcome, Landed):
+            self._attest(candidate, outcome)
         blockers.resolve(candidate.context)
         match outcome:
             case NeedsApproval(question, answer_schema, notice):

@@ -118,6 +118,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         repository.remote.label,
         file_count=len(git.changed_files(f"{commit}^", commit)) if visit.earlier else None,
         pull_request=url,
+        head=head,
         approvers=tuple(sorted(review.author for review in approvals)),
         checked=(*filter(None, [visit.state.checked]), *checked),
         left_out=None if is_complete else work.commit,

@@ -15,6 +15,7 @@ import psutil
 from tessera.agent_programs import PROGRAMS
 from tessera.core.child_process import ChildProcess
 from tessera.core.runtime import real_runtime
+from tessera.swarm.attestation import keys
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import state_home
@@ -122,6 +123,7 @@ class SandboxLauncher(Launcher):
             (Mode.WRITE, [*write, *access.write, *git_write]),
             (Mode.WRITE, [self.worktree.path, self.home, temporary, *shared]),
             (Mode.HIDDEN, [state, checkout.common_dir, checkout.root / ".tessera", *self.sandbox.secrets]),
+            (Mode.HIDDEN, [keys.directory()]),
         )
         paths, links = policy.resolve((path, mode) for mode, group in rules for path in group)
         listed = () if isinstance(settings.network, str) else settings.network

@@ -65,6 +65,7 @@ def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
         landing=swarm.landing,
         review=swarm.review,
         forge=swarm.forge,
+        provenance=swarm.provenance,
         poll_seconds=1,
     )
 

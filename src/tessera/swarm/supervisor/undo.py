@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from tessera.swarm.attestation import archive
 from tessera.swarm.config import FILE, Workspace
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
@@ -47,6 +48,8 @@ def clear(
         checkout.git.run("update-ref", "-d", ref)
     if fetched and checkout.task_branches():
         say(f"kept: any {WORK_REFS}* on the remote, because other machines may still land that work")
+    if checkout.git.resolve(archive.REF):
+        say(f"kept: the signed statements about landings. To remove them: git update-ref -d {archive.REF}")
     if Path(location).is_relative_to(checkout.root) and Path(location).exists():
         say(f"kept: the store {location}, with your tasks. Git no longer ignores it")
     for path in (location, str(checkout.root / default_store.NAME)):

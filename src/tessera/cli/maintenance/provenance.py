@@ -1,0 +1,112 @@
+"""The `signing-key` command, and the output of `tessera verify COMMIT`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from tessera.cli.common import options
+from tessera.core.safe_text import visible
+
+if TYPE_CHECKING:
+    from tessera.swarm.attestation.statement import Run
+    from tessera.swarm.attestation.verification import Signed, Verification
+
+_METHODS = {
+    "merge-queue": "by the merge queue",
+    "pull-request": "through a pull request",
+    "tick": "as a tick in its plan",
+    "found": "earlier: this commit already contained the work",
+}
+
+
+@click.command("signing-key")
+@click.option("--rotate", is_flag=True, help="Replace the key. This machine still trusts its earlier keys.")
+@options.prints
+def signing_key(emit: options.Body, rotate: bool) -> None:
+    """Print the public key with which this machine signs landings.
+
+    The key is created on first use. To trust it in another clone, run `git config --add tessera.trustedKey
+    KEY` there, or pass it to `tessera verify --key`.
+
+    \b
+    Example:
+      tessera signing-key >> team-keys.txt
+    """
+    from tessera.swarm.attestation import dsse, keys
+
+    key = dsse.public_key(keys.secret(rotate=rotate))
+    if options.wants_json():
+        emit({"public_key": key, "directory": str(keys.directory())})
+    else:
+        click.echo(key)
+
+
+def verify(revision: str, keys: Sequence[str], url: str | None, emit: options.Body) -> bool:
+    """Verify a commit or a range, print the result, and return True if every commit has passed."""
+    from tessera.swarm.attestation import verification
+
+    with nullcontext() if url is None else options.opened(url, None, makes=False) as store:
+        result = verification.verify(Path.cwd(), revision, keys, store)
+    if options.wants_json():
+        emit(result)
+    else:
+        click.echo("\n".join(map(visible, _lines(result))))
+    return result.ok
+
+
+def _lines(result: Verification) -> Iterator[str]:
+    for verdict in result.commits:
+        titles = "; ".join(signed.statement.predicate.task.title for signed in verdict.statements)
+        part = verdict.part_of and f"part of the landing {verdict.part_of[:12]}"
+        yield f"{verdict.commit[:12]}  {verdict.status:8}  {verdict.problem or part or titles}"
+        for signed in verdict.statements if len(result.commits) == 1 else ():
+            yield ""
+            yield from (f"  {label:13}{text}" for label, text in _details(signed) if text)
+    yield ""
+    if len(result.commits) > 1:
+        counts = Counter(verdict.status for verdict in result.commits)
+        yield (
+            f"{counts['verified']:,} verified, {counts['missing']:,} without a statement,"
+            f" {counts['failed']:,} failed."
+        )
+    if result.ok and result.receipts_compared:
+        yield "The store has the same receipts."
+    yield from (f"Signed by {key} ({why})." for key, why in result.keys.items())
+    yield from (advice[0].upper() + advice[1:] for advice in result.advice)
+
+
+def _details(signed: Signed) -> Iterator[tuple[str, str | None]]:
+    facts = signed.statement.predicate
+    commit, tree = (next(iter(subject.digest.values())) for subject in signed.statement.subject)
+
+    def describe(run: Run) -> str:
+        where = f"{run.commit[:12]}, not on this commit"
+        if run.commit == commit or run.tree == tree:
+            where = "this commit" if run.commit == commit else "this commit's tree"
+        return f"`{run.name}` {run.result} on {where}"
+
+    receipt = facts.receipt
+    yield "Task", f"{facts.task.title} ({facts.task.id})"
+    yield "Landed", f"in {facts.into} {_METHODS[facts.method]}"
+    yield "Pull request", facts.pull_request
+    yield "Agent", facts.agent
+    yield "Model", facts.model
+    yield "Source", facts.source
+    yield "Left out", facts.left_out
+    yield "Receipt", f"{receipt.sha256} (fencing token {receipt.fencing_token})" if receipt else None
+    yield "Check", describe(facts.check) if facts.check else "none recorded"
+    yield from (("CI", describe(run)) for run in facts.ci)
+    for approval in facts.approvals:
+        place = "on the forge" if approval.via == "forge" else "in Tessera"
+        yield (
+            "Approved",
+            f"by {approval.by} {place}" + (f", at {approval.commit[:12]}" if approval.commit else ""),
+        )
+    yield "Approved", None if facts.approvals else "no approval recorded"
+    yield "Recorded", facts.recorded_at

@@ -1,0 +1,116 @@
+"""Keep signed statements in git, in a separate history, and publish that history as a branch.
+
+Each landing has one file, whose path is derived from its commit and task. Files are only ever added, so the
+histories of several machines merge without conflicts.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import defaultdict
+from collections.abc import Mapping
+from typing import Final
+
+from tessera.core.runtime import Runtime
+from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.command import Git, GitError
+from tessera.swarm.git.remote import PushRejected, Remote
+
+REF: Final = "refs/tessera/provenance"
+BRANCH: Final = "tessera-provenance"  # outside the prefixes of task branches, which clean-up deletes
+PUSH_TRIES: Final = 8
+_MESSAGE: Final = b"Record provenance [skip ci]\n"
+_PATH: Final = re.compile(r"[0-9a-f]{2}/([0-9a-f]{40}|[0-9a-f]{64})\.[0-9a-f]{16}\.json")
+
+
+def file_name(commit: str, task_id: str) -> str:
+    """Return the name of the file with the statement about a task's landing."""
+    return f"{commit}.{hashlib.sha256(task_id.encode()).hexdigest()[:16]}.json"
+
+
+def add(git: Git, envelopes: Mapping[str, bytes]) -> None:
+    """Store envelopes under their file names. An existing file is never replaced."""
+    paths = {f"{name[:2]}/{name}": envelope for name, envelope in envelopes.items()}
+    names = "".join(f"{name}\n" for name in (REF, *(f"{REF}:{path}" for path in paths)))
+    lines = git.text("cat-file", "--batch-check=%(objectname)", stdin=names.encode()).splitlines()
+    tip, *blobs = (None if line.endswith(" missing") else line for line in lines)
+    changes = [
+        b"M 100644 inline %b\ndata %d\n%b" % (path.encode(), len(paths[path]), paths[path])
+        for path, blob in zip(paths, blobs, strict=True)
+        if blob is None
+    ]
+    if changes:
+        _commit(git, tip, None, changes)
+
+
+def push(git: Git, remote: Remote, runtime: Runtime) -> None:
+    """Add this repository's statements to the remote's branch. Raise `GitError` if that fails."""
+    merged = None
+    for attempt in range(1, PUSH_TRIES + 1):
+        try:
+            remote.push_ref(REF, BRANCH)
+        except PushRejected:
+            theirs = remote.fetch(BRANCH)
+            if attempt == PUSH_TRIES or (theirs == merged and attempt > 1):  # no other machine was faster
+                raise
+            if attempt > 1:
+                runtime.sleep(runtime.uniform(0, 0.1 * attempt))
+            if merged := theirs:
+                _merge(git, merged)
+        else:
+            return
+
+
+def update_branch(git: Git) -> None:
+    """Add this repository's statements to its own branch, which clones copy."""
+    theirs = git.resolve(HEADS + BRANCH)
+    if theirs is not None:
+        _merge(git, theirs)
+    git.run("fetch", "--quiet", "--no-tags", "--no-write-fetch-head", ".", f"{REF}:{HEADS}{BRANCH}")
+
+
+def index(git: Git) -> dict[str, dict[str, list[str]]]:
+    """Map commits to the paths of their statements, and each path to its blobs in all known histories."""
+    found: dict[str, dict[str, list[str]]] = defaultdict(dict)
+    for tip in dict.fromkeys(git.refs(REF, HEADS + BRANCH, f"refs/remotes/*/{BRANCH}").values()):
+        for entry in git.fields("ls-tree", "-r", "-z", "--full-tree", tip):
+            details, _, path = entry.partition("\t")
+            if match := _PATH.fullmatch(path):
+                blobs = found[match[1]].setdefault(path, [])
+                if (blob := details.split()[2]) not in blobs:
+                    blobs.append(blob)
+    return dict(found)
+
+
+def _merge(git: Git, theirs: str) -> None:
+    """Merge a published history into this one. If both have a landing's file, the published one stays."""
+    ours = git.resolve(REF)
+    if ours is None:
+        raise GitError(f"{REF} was deleted")
+    if git.is_ancestor(theirs, ours):
+        return
+    if git.is_ancestor(ours, theirs):
+        git.run("update-ref", REF, theirs, ours)
+        return
+    fields = git.fields("diff-tree", "-r", "-z", "--no-renames", "--diff-filter=A", theirs, ours)
+    changes = [
+        f"M 100644 {details.split()[3]} {path}\n".encode()
+        for details, path in zip(fields[::2], fields[1::2], strict=True)
+        if _PATH.fullmatch(path)
+    ]
+    _commit(git, theirs, ours, changes)
+
+
+def _commit(git: Git, parent: str | None, merged: str | None, changes: list[bytes]) -> None:
+    """Commit changes to the files of `parent`. Git refuses to move the ref if it would lose a commit."""
+    committer = f"{git.env['GIT_COMMITTER_NAME']} <{git.env['GIT_COMMITTER_EMAIL']}>"
+    stream = [
+        f"commit {REF}\ncommitter {committer} now\n".encode(errors="replace"),
+        b"data %d\n%b" % (len(_MESSAGE), _MESSAGE),
+        f"from {parent}\n".encode() if parent else b"",
+        f"merge {merged}\n".encode() if merged else b"",
+        *changes,
+        b"done\n",
+    ]
+    git.run("fast-import", "--quiet", "--done", "--date-format=now", stdin=b"".join(stream))

@@ -1,0 +1,111 @@
+"""Give each landing its signed statement, and publish the statements.
+
+A statement is first written to an outbox, before its landing task ends. After a crash either that task runs
+again or the outbox has the statement. Signing and publishing can then fail and be retried without holding up
+the landing.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from tessera.core.atomic_write import atomic_write
+from tessera.core.errors import InvalidRequest
+from tessera.core.file_lock import locked
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.timestamps import rfc3339_uncached
+from tessera.swarm.attestation import archive, dsse, facts, keys
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.outcomes import Landed
+from tessera.swarm.landing.pipeline import Candidate
+
+RETRY_SECONDS: Final = 60
+_OUTBOX: Final = "tessera-statements"  # in the checkout's git directory, which `down --undo` keeps
+
+
+class Attester:
+    """Records the landings of one lander."""
+
+    def __init__(
+        self, repository: Repository, say: Callable[[str], object], runtime: Runtime, *, publishes: bool
+    ) -> None:
+        """With `publishes`, statements also go to a branch: the remote's, or else the user's own."""
+        self._repository = repository
+        self._git = repository.checkout.git
+        self._outbox = repository.checkout.git_dir / _OUTBOX
+        self._say = say
+        self._runtime = runtime
+        self._publishes = publishes
+        self._lock = threading.Lock()
+        self._last_warning = ""
+        self._retry_at_us: int | None = 0  # at first, because an earlier process may have left work
+
+    def record(self, candidate: Candidate, landed: Landed) -> None:
+        """Save a landing's statement, and try to sign and publish it. Raise `Blocked` if it is not saved."""
+        now = rfc3339_uncached(self._runtime.now_us())
+        try:
+            if (statement := facts.collect(self._repository.clone.git, candidate, landed, now)) is None:
+                return
+            self._outbox.mkdir(exist_ok=True)
+            file = self._outbox / archive.file_name(landed.landed, statement.predicate.task.id)
+            with atomic_write(file) as output:
+                output.write(msgspec.json.encode(statement))
+        except (GitError, OSError) as error:
+            message = f"the work has landed as {landed.landed[:12]}, but its statement cannot be saved"
+            raise Blocked(Kind.SETUP, f"{message}: {error}") from error
+        with self._lock:
+            if file.exists():  # otherwise another thread of the batch has dealt with it
+                self._flush()
+
+    @property
+    def is_due(self) -> bool:
+        """True if `retry` has something to do."""
+        retry_at_us = self._retry_at_us
+        return retry_at_us is not None and self._runtime.elapsed_us() >= retry_at_us
+
+    def retry(self) -> None:
+        """Sign and publish what an earlier process or a failure has left, if that is due."""
+        with self._lock:
+            if self.is_due:
+                self._flush()
+
+    def _flush(self) -> None:
+        step, self._retry_at_us = "sign", None
+        try:
+            with locked(self._repository.clone.state / "provenance.lock"):
+                self._sign()
+                step = "publish"
+                self._publish()
+        except (GitError, GitKilled, InvalidRequest, OSError) as error:
+            self._retry_at_us = self._runtime.elapsed_us() + RETRY_SECONDS * SECOND_US
+            warning = (
+                f"warning: cannot {step} the provenance of landed work. Tessera retries every"
+                f" {RETRY_SECONDS} seconds, and when it starts again: {error}"
+            )
+            if warning != self._last_warning:
+                self._say(warning)
+            self._last_warning = warning
+        else:
+            self._last_warning = ""
+
+    def _sign(self) -> None:
+        if not (files := sorted(self._outbox.glob("*.json"))):
+            return
+        secret = keys.secret()
+        archive.add(self._git, {file.name: dsse.sign(file.read_bytes(), secret) for file in files})
+        for file in files:
+            file.unlink(missing_ok=True)
+
+    def _publish(self) -> None:
+        if self._publishes and self._git.resolve(archive.REF):
+            if self._repository.remote is None:
+                archive.update_branch(self._git)
+            else:
+                archive.push(self._git, self._repository.remote, self._runtime)

@@ -1,0 +1,84 @@
+"""Sign and open DSSE envelopes (version 1) with one Ed25519 signature.
+
+A signature's `keyid` is the public key itself. A valid signature therefore shows only who signed, and the
+caller must decide whether it trusts that key.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+PAYLOAD_TYPE: Final = "application/vnd.in-toto+json"
+PUBLIC_KEY: Final = re.compile(r"ed25519:([0-9a-f]{64})")
+
+
+class _Signature(Struct, frozen=True):
+    keyid: str
+    sig: bytes
+
+
+class _Envelope(Struct, frozen=True, rename="camel"):
+    payload: bytes
+    payload_type: str
+    signatures: tuple[_Signature]
+
+
+def public_key(secret: bytes) -> str:
+    """Return the public key of a 32-byte private key, as text."""
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+    return f"ed25519:{Ed25519PrivateKey.from_private_bytes(secret).public_key().public_bytes_raw().hex()}"
+
+
+def sign(payload: bytes, secret: bytes) -> bytes:
+    """Return the envelope for an in-toto statement, as one line of JSON."""
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+    signature = Ed25519PrivateKey.from_private_bytes(secret).sign(_signed_bytes(payload))
+    return _encode(payload, _Signature(public_key(secret), signature))
+
+
+def open_envelope(content: bytes) -> tuple[bytes, str]:
+    """Return an envelope's payload and the public key that signed it. Raise `ValueError` if it was changed.
+
+    Only the encoding that `sign` writes is accepted, because the signature does not cover the envelope.
+    """
+    from cryptography.exceptions import InvalidSignature
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+
+    envelope = _decode(content)
+    (signature,) = envelope.signatures
+    key = PUBLIC_KEY.fullmatch(signature.keyid)
+    if key is None or content != _encode(envelope.payload, signature):
+        raise ValueError("its envelope was changed")
+    try:
+        verifier = Ed25519PublicKey.from_public_bytes(bytes.fromhex(key[1]))
+        verifier.verify(signature.sig, _signed_bytes(envelope.payload))
+    except InvalidSignature:
+        raise ValueError("its signature does not match its content") from None
+    return envelope.payload, signature.keyid
+
+
+def unverified_payload(content: bytes) -> bytes:
+    """Return an envelope's payload without checking its signature. Raise `ValueError` if there is none."""
+    return _decode(content).payload
+
+
+def _decode(content: bytes) -> _Envelope:
+    try:
+        return msgspec.json.decode(content, type=_Envelope)
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        raise ValueError("it is not a DSSE envelope with one signature") from None
+
+
+def _encode(payload: bytes, signature: _Signature) -> bytes:
+    return msgspec.json.encode(_Envelope(payload, PAYLOAD_TYPE, (signature,))) + b"\n"
+
+
+def _signed_bytes(payload: bytes) -> bytes:
+    """Return what DSSE calls the pre-authentication encoding."""
+    return b"DSSEv1 %d %b %d %b" % (len(PAYLOAD_TYPE), PAYLOAD_TYPE.encode(), len(payload), payload)

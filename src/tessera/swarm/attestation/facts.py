@@ -1,0 +1,103 @@
+"""Collect what is known about a landing into a statement."""
+
+from __future__ import annotations
+
+from tessera.library import Tessera
+from tessera.queue.models import TaskView
+from tessera.swarm.attestation import statement
+from tessera.swarm.attestation.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
+from tessera.swarm.git.command import Git
+from tessera.swarm.git.provenance import landed_as
+from tessera.swarm.landing import advances, tasks
+from tessera.swarm.landing.outcomes import Landed
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.review import approvals
+from tessera.swarm.runners import checkpoint
+from tessera.swarm.runners.commit_message import trailers_of
+from tessera.swarm.runners.work import Work, stored_output, work_in
+from tessera.swarm.transcript import recording
+
+
+def collect(git: Git, candidate: Candidate, landed: Landed, now: str) -> Statement | None:
+    """Return the statement about a landing, or None if the task had no work and needed no commit."""
+    commit, store, work = landed.landed, candidate.context.store, candidate.work
+    redact = recording.current().redact  # a command line can contain secrets
+    runs = [Run(redact(c.name), c.result, c.commit, c.tree) for c in landed.checked]
+    check = next((run for run in runs if run.tree), None)
+    method: Method = "found"
+    base = None
+    if landed.pull_request:
+        method, base = "pull-request", _base_of_pull_request(git, commit, landed.head)
+    elif (advance := advances.read(candidate.context)) and advance.commit == commit:
+        if advance.check:
+            check = Run(redact(advance.check), "passed", advance.tip)
+        if advance.base != commit:
+            method, base = "tick" if advance.only_ticks else "merge-queue", advance.base
+    if candidate.is_unchanged and method == "found":
+        return None
+    span = ("--topo-order", commit, f"^{base}") if base else ("--max-count=1", commit)
+    (_, tree), *others = map(str.split, git.text("log", "--format=%H %T", *span, "--").splitlines())
+    task, source = _earlier_round(git, candidate, landed) if landed.left_out else (candidate.task, work)
+    agent, model = _author(store, task, source) if task and source else (None, None)
+    predicate = Predicate(
+        method,
+        landed.into,
+        now,
+        Task(tasks.attempts_of(candidate.task)[0], candidate.task.queue, candidate.title),
+        commits=tuple(other for other, _ in others),
+        source=source.commit if source and not candidate.is_unchanged else None,
+        receipt=_receipt(store, task) if task else None,
+        agent=agent,
+        model=model,
+        check=check,
+        ci=tuple(run for run in runs if not run.tree),
+        pull_request=landed.pull_request,
+        approvals=_approvals(candidate, landed),
+        left_out=landed.left_out,
+    )
+    return statement.about(commit, tree, predicate)
+
+
+def _base_of_pull_request(git: Git, commit: str, head: str | None) -> str | None:
+    """Return the target's commit before a forge merged, which is several commits back after a rebase."""
+    parents = git.text("log", "--max-count=1", "--format=%P", commit, "--").split()
+    if len(parents) != 1 or head is None:
+        return parents[0] if parents else None
+    log = ("log", "--ignore-missing", "--left-only", "--cherry-mark", "--format=%m %H %P")
+    lines = map(str.split, git.text(*log, f"{commit}...{head}", "--").splitlines())
+    copies = {copy: rest[0] for mark, copy, *rest in lines if mark == "=" and len(rest) == 1}
+    base = parents[0]
+    while commit in copies and base in copies:
+        base = copies[base]
+    return base
+
+
+def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[TaskView | None, Work | None]:
+    """Return the last task whose work is certainly part of a pull request that was merged early."""
+    store = candidate.context.store
+    for task in reversed(tasks.lineage_of(store, candidate.task)):
+        work = work_in(stored_output(store, task.task_id))
+        if work and landed.head and landed_as(git, work.commit, landed.head, *work.bases):
+            return task, work
+    return None, None
+
+
+def _author(store: Tessera, task: TaskView, work: Work) -> tuple[str | None, str | None]:
+    """Return the agent and model. The checkpoint comes first, because a hook can rewrite the trailers."""
+    if saved := checkpoint.read(store.handover(task.task_id).checkpoint):
+        return saved.program, saved.model
+    trailers = dict(trailers_of(work.message))
+    return trailers.get("Agent"), trailers.get("Model")
+
+
+def _receipt(store: Tessera, task: TaskView) -> Receipt | None:
+    result = next((result for result in store.results(task.task_id) if result.ok), None)
+    return Receipt(task.task_id, result.fencing_token, result.sha256, result.submitted_at) if result else None
+
+
+def _approvals(candidate: Candidate, landed: Landed) -> tuple[Approval, ...]:
+    reviewers = () if landed.left_out else approvals.of(candidate)
+    return (
+        *(Approval(name, "tessera", candidate.work.commit) for name in reviewers),
+        *(Approval(name, "forge", landed.head) for name in landed.approvers),
+    )

@@ -1,0 +1,94 @@
+"""This machine's signing key, and the public keys that verification trusts.
+
+The private key is in Tessera's state directory, which no sandbox can read.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from tessera.core.atomic_write import atomic_write
+from tessera.core.errors import InvalidRequest
+from tessera.core.file_lock import locked
+from tessera.retention.signed_roots import new_secret
+from tessera.swarm.attestation import dsse
+from tessera.swarm.git.clone import content_of
+from tessera.swarm.git.command import Git
+from tessera.swarm.git.state_directory import state_home
+
+SETTING: Final = "tessera.trustedKey"  # in git's config, which a clone does not copy
+_PRIVATE: Final = "private-key"
+_PUBLIC: Final = "public-keys"  # of the current key and of all earlier ones
+
+
+def directory() -> Path:
+    """Return the directory with this machine's keys."""
+    return state_home() / "signing"
+
+
+def secret(*, rotate: bool = False) -> bytes:
+    """Return the private key. Create one if there is none, or with `rotate`.
+
+    Raise `InvalidRequest` if the key is damaged or cannot be read or written.
+    """
+    private, public = directory() / _PRIVATE, directory() / _PUBLIC
+    try:
+        directory().mkdir(mode=0o700, parents=True, exist_ok=True)
+        with locked(directory() / "lock", mode=0o600):
+            if rotate or not private.exists():
+                with atomic_write(private) as file:
+                    os.fchmod(file.fileno(), 0o600)
+                    file.write(f"{new_secret().hex()}\n".encode())
+            value = bytes.fromhex(private.read_text())
+            key, known = dsse.public_key(value).encode(), content_of(public).splitlines()
+            if key not in known:
+                with atomic_write(public) as file:
+                    file.write(b"\n".join([*known, key, b""]))
+    except OSError as error:
+        raise InvalidRequest(f"cannot use the signing key in {directory()}: {error.strerror}") from None
+    except ValueError:
+        raise InvalidRequest(f"{private} is damaged. To replace it: tessera signing-key --rotate") from None
+    return value
+
+
+def trusted(git: Git, given: Sequence[str]) -> dict[str, str]:
+    """Map each trusted public key to the reason why it is trusted.
+
+    `given` are keys, or files with one key per line. If there are any, no other key is trusted. Raise
+    `InvalidRequest` if one of them is invalid.
+    """
+    if given:
+        return {key: why for entry in given for key, why in _given(git, entry).items()}
+    pinned = git.fields("config", "-z", "--show-scope", "--get-all", SETTING, exit_codes=(0, 1))
+    own = _first_words(content_of(directory() / _PUBLIC).decode(errors="replace"))
+    return {
+        key: f"pinned in the {scope} git config"
+        for scope, value in zip(pinned[::2], pinned[1::2], strict=True)
+        for key in _first_words(value)
+    } | dict.fromkeys(own, "this machine's key")
+
+
+def _given(git: Git, entry: str) -> dict[str, str]:
+    if dsse.PUBLIC_KEY.fullmatch(entry):
+        return {entry: "given with --key"}
+    try:
+        found = _first_words(Path(entry).read_text(encoding="utf-8-sig", errors="replace"))
+    except OSError:
+        found = []
+    if not found or not all(map(dsse.PUBLIC_KEY.fullmatch, found)):
+        raise InvalidRequest(
+            "--key needs a public key, or a file with one on each line. `tessera signing-key` prints it"
+        )
+    root = git.text("rev-parse", "--show-toplevel", exit_codes=(0, 128))
+    file = Path(entry).absolute()
+    is_inside = root and any(path.resolve().is_relative_to(root) for path in (file, file.parent))
+    caveat = ", which is in this repository, so anyone who can push can change it" if is_inside else ""
+    return dict.fromkeys(found, f"listed in {entry}{caveat}")
+
+
+def _first_words(text: str) -> list[str]:
+    """Return the first word of each line that is not a comment. The rest of a line may describe the key."""
+    return [words[0] for words in map(str.split, text.splitlines()) if words and not words[0].startswith("#")]

@@ -1,0 +1,196 @@
+"""Verify commits against their statements, with nothing but a clone and the trusted public keys."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+from msgspec import Struct
+
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.library import Tessera
+from tessera.swarm.attestation import archive, dsse, keys, statement
+from tessera.swarm.attestation.objects import Objects, Tampered
+from tessera.swarm.attestation.statement import Receipt, Statement
+from tessera.swarm.git.command import Git, GitError, environment
+
+# Git must show the objects and the history as they are stored, and must not download missing objects.
+_UNALTERED: Final = {
+    "GIT_NO_REPLACE_OBJECTS": "1",
+    "GIT_GRAFT_FILE": os.path.join(os.devnull, "none"),
+    "GIT_NO_LAZY_FETCH": "1",
+    "GIT_ALLOW_PROTOCOL": "",
+}
+_NO_BRANCH: Final = (
+    "this repository has no statements. They are published if swarm.toml has a [provenance] section."
+    f" To fetch them: git fetch origin {archive.BRANCH}:refs/remotes/origin/{archive.BRANCH}"
+)
+
+
+class Signed(Struct, frozen=True):
+    """A statement with a valid signature by a trusted key."""
+
+    statement: Statement
+    key: str
+
+
+class Verdict(Struct, frozen=True):
+    """The result for one commit."""
+
+    commit: str
+    status: Literal["verified", "missing", "failed"]
+    problem: str | None = None
+    part_of: str | None = None  # the commit whose statement lists this one as part of its landing
+    statements: tuple[Signed, ...] = ()
+
+
+class Verification(Struct, frozen=True):
+    """The results for all commits, newest first."""
+
+    ok: bool
+    commits: list[Verdict]
+    keys: dict[str, str]  # why each key that has signed is trusted
+    receipts_compared: bool
+    advice: list[str]
+
+
+class _Invalid(Exception):
+    """A statement cannot be accepted."""
+
+
+def verify(
+    directory: Path, revision: str, given_keys: Sequence[str] = (), store: Tessera | None = None
+) -> Verification:
+    """Verify a commit, or each commit of a range. With `store`, also compare the receipts.
+
+    Raise `InvalidRequest` if the revision names no commit, or one of `given_keys` is invalid.
+    """
+    git = Git(None, directory, environment() | _UNALTERED, settings=("core.commitGraph=false",))
+    try:
+        commits = _commits(git, revision)
+        trusted, index = keys.trusted(git, given_keys), archive.index(git)
+        with closing(Objects(git)) as objects:
+            verifier = _Verifier(objects, index, trusted, store)
+            verdicts = verifier.verify_all(commits)
+    except (GitError, FileNotFoundError) as error:
+        raise InvalidRequest(f"cannot verify {revision} in {directory}: {error}") from None
+    pin = "add it to --key:" if given_keys else f"trust it: git config --add {keys.SETTING}"
+    advice = [
+        f"if `tessera signing-key` prints this key on a machine that lands your work, {pin} {key}"
+        for key in sorted(verifier.signers - trusted.keys())
+    ]
+    return Verification(
+        all(verdict.status == "verified" for verdict in verdicts),
+        verdicts,
+        {key: why for key, why in trusted.items() if key in verifier.signers},
+        store is not None,
+        advice if index else [_NO_BRANCH],
+    )
+
+
+def _commits(git: Git, revision: str) -> list[str]:
+    """Return the commits that a revision names, children first."""
+    names = [] if revision.startswith("-") else git.text("rev-parse", "--revs-only", revision).split()
+    walk = "--topo-order" if len(names) > 1 else "--max-count=1"
+    commits = git.text("rev-list", walk, *names, "--").split() if names else []
+    if not commits:
+        raise InvalidRequest(f"{revision} names no commit: expected a commit, or a range such as v1.0..main")
+    return commits
+
+
+class _Verifier:
+    """Checks commits, and collects the keys that have signed their statements."""
+
+    def __init__(
+        self,
+        objects: Objects,
+        index: Mapping[str, Mapping[str, Sequence[str]]],
+        trusted: Mapping[str, str],
+        store: Tessera | None,
+    ) -> None:
+        self._objects = objects
+        self._index = index
+        self._trusted = trusted
+        self._store = store
+        self._landings: dict[str, str] = {}  # verified commits, by the other commits that they added
+        self.signers: set[str] = set()
+
+    def verify_all(self, commits: Sequence[str]) -> list[Verdict]:
+        verdicts = [self._verify(commit) for commit in commits]
+        if missing := {verdict.commit for verdict in verdicts if verdict.status == "missing"}:
+            for landed in self._landings_with(missing, self._index.keys() - commits):
+                self._verify(landed)
+            verdicts = [self._verify(v.commit) if v.commit in missing else v for v in verdicts]
+        return verdicts
+
+    def _verify(self, commit: str) -> Verdict:
+        try:
+            tree = self._objects.tree_of(commit)
+            signed = tuple(self._statements(commit, tree))
+            made = [one.statement.predicate for one in signed if one.statement.predicate.method != "found"]
+            landing = None if made else self._landings.get(commit)
+            if not made and landing is None:
+                found = "Tessera found a task's work in this commit, but has no record of making it"
+                return Verdict(commit, "missing", found if signed else "no statement", statements=signed)
+            self._objects.check_tree(tree)
+        except (Tampered, _Invalid) as error:
+            return Verdict(commit, "failed", str(error))
+        self._landings |= {part: commit for predicate in made for part in predicate.commits}
+        return Verdict(commit, "verified", part_of=landing, statements=signed)
+
+    def _landings_with(self, parts: set[str], others: Iterable[str]) -> Iterator[str]:
+        """Yield those of the commits `others` whose statements claim to have added one of `parts`."""
+        for commit in others:
+            for blobs in self._index[commit].values():
+                with suppress(Tampered, ValueError, msgspec.DecodeError):
+                    payload = dsse.unverified_payload(self._objects.read(blobs[0], "blob"))
+                    if not parts.isdisjoint(msgspec.json.decode(payload, type=Statement).predicate.commits):
+                        yield commit
+
+    def _statements(self, commit: str, tree: str) -> Iterator[Signed]:
+        for path, blobs in self._index.get(commit, {}).items():
+            try:
+                copies = [self._open(blob, commit, tree) for blob in blobs]
+            except _Invalid as error:
+                raise _Invalid(f"the statement {path} is not valid: {error}") from None
+            yield copies[0]
+
+    def _open(self, blob: str, commit: str, tree: str) -> Signed:
+        try:
+            payload, key = dsse.open_envelope(self._objects.read(blob, "blob"))
+        except ValueError as error:
+            raise _Invalid(error) from None
+        self.signers.add(key)
+        if key not in self._trusted:
+            raise _Invalid(f"it is signed by the untrusted key {key}")
+        try:
+            signed = msgspec.json.decode(payload, type=Statement)
+        except msgspec.DecodeError:
+            signed = None
+        if not signed or (signed.type, signed.predicate_type) != (statement.TYPE, statement.PREDICATE_TYPE):
+            raise _Invalid("its format is unknown. A newer version of Tessera may know it")
+        if signed != statement.about(commit, tree, signed.predicate):
+            raise _Invalid("it is about another commit or tree")
+        if self._store is not None:
+            _compare(self._store, signed.predicate.receipt)
+        return Signed(signed, key)
+
+
+def _compare(store: Tessera, receipt: Receipt | None) -> None:
+    """Raise `_Invalid` unless the store has the receipt, either with its task or after retention."""
+    if receipt is None:
+        raise _Invalid("it has no receipt to compare")
+    kept: list[tuple[int, str | None]]
+    try:
+        kept = [(result.fencing_token, result.sha256) for result in store.results(receipt.task_id)]
+    except NotFound:
+        try:
+            kept = [(one.fencing_token, one.sha256) for one in store.removed_task(receipt.task_id).receipts]
+        except NotFound:
+            raise _Invalid(f"the store has no task {receipt.task_id}: check --store") from None
+    if (receipt.fencing_token, receipt.sha256) not in kept:
+        raise _Invalid(f"the store has a different receipt for {receipt.task_id}")

@@ -1,0 +1,290 @@
+"""Each landing gets a signed statement, and `tessera verify` checks commits against it."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import subprocess
+import zlib
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+
+import tessera
+from tessera.core.runtime import real_runtime
+from tessera.swarm.attestation import archive, attester, dsse, keys
+from tessera.swarm.attestation.verification import verify
+from tessera.swarm.config import Landing
+from tessera.swarm.git.command import GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.destinations import Destination
+from tests.swarm import landings
+from tests.swarm.cli_runner import InProcess, advice_in
+from tests.swarm.landings import predicates
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import Swarm, cases
+from tests.system.agents.waiting import until
+
+
+def clone_of(project: Project, source: Path) -> tuple[Path, Callable[..., str]]:
+    """Return a plain clone, and a function that runs git in it."""
+    path = project.path.with_name("clone")
+    subprocess.run(["git", "clone", "--quiet", source.as_uri(), path], env=project.env, check=True)
+
+    def git(*args: str, stdin: str = "") -> str:
+        return subprocess.check_output(
+            ["git", *args], input=stdin, text=True, cwd=path, env=project.env
+        ).strip()
+
+    return path, git
+
+
+def problem(directory: Path, revision: str = "main") -> str:
+    """Return why a commit fails verification."""
+    result = verify(directory, revision)
+    assert (result.ok, result.commits[0].status) == (False, "failed")
+    return str(result.commits[0].problem)
+
+
+def test_envelope() -> None:
+    """The signature covers the encoding that DSSE specifies, and no byte of the envelope can change."""
+    payload = '{"title": "Größe"}'.encode()
+    content = dsse.sign(payload, bytes(range(32)))
+    envelope = json.loads(content)
+    (signature,) = envelope["signatures"]
+    assert base64.b64decode(envelope["payload"]) == payload
+    assert envelope["payloadType"] == "application/vnd.in-toto+json"
+    key = Ed25519PublicKey.from_public_bytes(bytes.fromhex(signature["keyid"].removeprefix("ed25519:")))
+    key.verify(base64.b64decode(signature["sig"]), b"DSSEv1 28 application/vnd.in-toto+json 20 " + payload)
+    assert dsse.open_envelope(content) == (payload, signature["keyid"])
+    for place, byte in enumerate(content):
+        for other in {byte ^ 1, byte ^ 0x20, byte ^ 0x80, ord(" ")} - {byte}:
+            with pytest.raises(ValueError, match=r"envelope|signature"):
+                dsse.open_envelope(content[:place] + bytes([other]) + content[place + 1 :])
+
+
+def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origin: Path) -> None:
+    """A squashed landing verifies in a plain clone on another machine, once its key is trusted."""
+    swarm.sections["provenance"] = {}
+    swarm.task("a", "mkdir src; echo one > src/a.txt", title="Add a")
+    swarm.work({"push": "origin"}, model="large")
+    swarm.land(push="origin", strategy="squash", check="test -e README")
+    commit, (result,) = project.git("rev-parse", "main"), project.store.results("a")
+    (facts,) = predicates(project)
+    assert facts.pop("recordedAt") >= result.submitted_at
+    assert facts == {
+        "method": "merge-queue",
+        "into": "main",
+        "task": {"id": "a", "queue": "fixes", "title": "Add a"},
+        "source": result.output["commit"],
+        "receipt": {
+            "taskId": "a",
+            "fencingToken": result.fencing_token,
+            "sha256": result.sha256,
+            "submittedAt": result.submitted_at,
+        },
+        "agent": "sh",
+        "model": "large",
+        "check": {"name": "test -e README", "result": "passed", "commit": commit},
+    }
+    assert project.branches() == ["main"]
+    private = keys.directory() / "private-key"
+    assert private.stat().st_mode & 0o777 == 0o600
+    key = cli.run("signing-key").strip()
+    assert json.loads(cli.run("signing-key", "--rotate", "--json"))["public_key"] != key
+    output = cli.run("verify", "main", "--receipts")
+    assert "`test -e README` passed on this commit" in output
+    assert f"Signed by {key} (this machine's key)" in output
+    assert "The store has the same receipts" in output
+
+    path, git = clone_of(project, origin)
+    with pytest.MonkeyPatch.context() as elsewhere:
+        elsewhere.setattr(project, "path", path)
+        elsewhere.setitem(project.env, "XDG_STATE_HOME", str(path.with_name("other-state")))
+        elsewhere.delitem(project.env, "TESSERA_STORE")
+        output = cli.run("verify", "HEAD", code=1)
+        assert f"signed by the untrusted key {key}" in output
+        (path / "keys.txt").write_text(f"# The team\n{key} laptop\n")
+        assert "anyone who can push can change it" in cli.run("verify", "HEAD", "--key", "keys.txt")
+        (advice,) = advice_in(output)
+        git(*advice.split()[1:])
+        assert "pinned in the local git config" in cli.run("verify", "HEAD")
+        assert "untrusted" in cli.run("verify", "HEAD", "--key", dsse.public_key(bytes(32)), code=1)
+        assert json.loads(cli.run("verify", "HEAD~..HEAD", "--json"))["ok"]
+        assert "names no commit" in cli.run("verify", "HEAD..HEAD", code=1)
+        git("branch", "--remotes", "--delete", f"origin/{archive.BRANCH}")
+        (advice,) = advice_in(cli.run("verify", "HEAD", code=1))
+        git(*advice.split()[1:])
+        cli.run("verify", "HEAD")
+        assert not path.with_name("other-state").exists()
+
+
+@cases("object_format", "sha256", "sha1")
+def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None:
+    """A changed or replaced object fails, as does a changed, misplaced or foreign statement."""
+    other = Project(tmp_path / "other", f"--object-format={object_format}")
+    landings.finish(other, {"a": {"src/a.txt": "one"}, "b": {"b.txt": "two"}})
+    landings.land(other, publish=True, strategy="squash")
+    other.store.close()
+    path, git = clone_of(other, other.path)
+    assert verify(path, "main~2..main").ok
+
+    for name, kind in (("main:src/a.txt", "blob"), ("main:src", "tree"), ("main", "commit")):
+        name_id = git("rev-parse", name)
+        loose = other.path / ".git" / "objects" / name_id[:2] / name_id[2:]
+        original = loose.read_bytes()
+        content = zlib.decompress(original)
+        loose.chmod(0o600)
+        loose.write_bytes(zlib.compress(content[:-1] + bytes([content[-1] ^ 1])))
+        assert problem(other.path) == f"the content of the {kind} {name_id} was changed"
+        loose.write_bytes(original)
+
+    blob = git("rev-parse", "main:src/a.txt")
+    git("replace", blob, git("hash-object", "-w", "--stdin", stdin="onf\n"))
+    (advice,) = advice_in(problem(path))
+    git(*advice.split()[1:])
+
+    branch, commit = f"origin/{archive.BRANCH}", git("rev-parse", "main")
+    names = sorted(git("ls-tree", "-r", "--name-only", branch).split(), key=lambda name: commit not in name)
+    own, earlier = (git("show", f"{branch}:{name}") + "\n" for name in names)
+    payload = dsse.unverified_payload(own.encode())
+    changed = base64.b64encode(payload.replace(b"Do ", b"do ")).decode()
+    for envelope, why in (
+        (own.replace(json.loads(own)["payload"], changed), "its signature does not match"),
+        (earlier, "it is about another commit"),
+        (dsse.sign(payload, bytes(32)).decode(), "signed by the untrusted key"),
+    ):
+        stream = f"commit refs/remotes/{branch}\ncommitter Bot <bot@example.org> 0 +0000\ndata 0\n"
+        stream += f"M 644 inline {names[0]}\ndata {len(envelope)}\n{envelope}"
+        git("fast-import", "--quiet", "--force", stdin=stream)
+        assert why in problem(path)
+
+
+@cases("strategy", "merge", "squash", "rebase")
+def test_batch_and_crash(
+    project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch, strategy: str
+) -> None:
+    """A batch that is concluded by later leases names the one commit that was checked."""
+    start = project.git("rev-parse", "main")
+    project.commit("mine.txt", "by hand")
+    landings.finish(project, landings.independent(2))
+    advance, unlink = Destination.advance, Path.unlink
+
+    def crash_after_advance(*args: Any) -> bool:
+        advance(*args)
+        raise GitKilled("killed")
+
+    def crash_after_signing(path: Path, missing_ok: bool = False) -> None:
+        if path.suffix == ".json":
+            monkeypatch.setattr(Path, "unlink", unlink)
+            raise OSError("killed")
+        unlink(path, missing_ok)
+
+    monkeypatch.setattr(Destination, "advance", crash_after_advance)
+    monkeypatch.setattr(Path, "unlink", crash_after_signing)
+    landings.land(project, check="true", strategy=strategy)
+    attester.Attester(Repository(project.path), print, real_runtime(), publishes=False).retry()
+
+    assert len(project.files(archive.REF)) == 2
+    assert project.git("log", "--format=%h", "--diff-filter=M", archive.REF) == ""
+    (first,), (last,) = predicates(project, "main~"), predicates(project)
+    assert first["check"] == last["check"]
+    assert last["check"]["commit"] == project.git("rev-parse", "main")
+    assert "not on this commit" in cli.run("verify", "main~")
+    verified = 4 if strategy == "merge" else 2
+    assert f"{verified} verified, 1 without a statement" in cli.run("verify", f"{start}..main", code=1)
+    if strategy == "merge":
+        assert "part of the landing" in cli.run("verify", "main^2")
+
+
+def test_work_that_was_found(project: Project, cli: InProcess) -> None:
+    """A person's commit does not verify just because it has a task's work, and claims no check."""
+    landings.finish(project, {"a": {"a.txt": "same"}, "b": {"a.txt": "same", "b.txt": "two"}})
+    project.git("merge", "--quiet", "--ff-only", "tessera/b/1")
+    landings.land(project, check="true", strategy="squash")
+    assert [(facts["method"], facts.get("check")) for facts in predicates(project)] == [("found", None)] * 2
+    assert "has no record of making it" in cli.run("verify", "main", code=1)
+
+
+def test_failures_are_retried(project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Neither a damaged key nor a rejected push holds up a landing. The idle lander catches up."""
+    monkeypatch.setattr(attester, "RETRY_SECONDS", 0)
+    monkeypatch.setattr("tessera.swarm.landing.turns.POLL_SECONDS", 0.1)
+    remote = landings.SharedRemote(project, tmp_path)
+    hook = remote.hook("update", f'test "$1" != refs/heads/{archive.BRANCH}')
+    keys.secret()
+    (keys.directory() / "private-key").write_text("damaged-secret")
+    landings.finish(project, {"a": {"a.txt": "one"}})
+    with landings.lander(project, publish=True, push="origin", batch=1) as messages:
+        until(lambda: project.store.task("land:a").state == "done", "the landing")
+        keys.secret(rotate=True)
+        until(lambda: "cannot publish" in messages[-1], "the push to fail")
+        hook.unlink()
+        until((remote.path / "refs" / "heads" / archive.BRANCH).exists, "the push")
+    signing, pushing = (message for message in messages if message.startswith("warning"))
+    assert signing.endswith("tessera signing-key --rotate")
+    assert "damaged-secret" not in signing
+    assert "hook declined" in pushing
+    assert verify(remote.path, "main").ok
+
+
+def test_machines(project: Project, origin: Path, tmp_path: Path) -> None:
+    """Machines that publish concurrently lose nothing, and a landing that all have signed has one file."""
+    shared = archive.file_name("f" * 40, "task")
+
+    def publish(number: int) -> None:
+        path = tmp_path / f"machine-{number}"
+        subprocess.run(["git", "clone", "--quiet", origin, path], env=project.env, check=True)
+        repository = Repository(path, Landing(push="origin"))
+        assert repository.remote is not None
+        own = archive.file_name(f"{number:040}", "task")
+        archive.add(repository.checkout.git, {own: b"own", shared: b"%d" % number})
+        archive.push(repository.checkout.git, repository.remote, real_runtime())
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(publish, range(3)))
+    assert len(project.git("-C", str(origin), "ls-tree", "-r", "--name-only", archive.BRANCH).split()) == 4
+
+
+def test_receipt_after_retention(project: Project, cli: InProcess, tmp_path: Path) -> None:
+    """The receipt is compared with what retention has kept, and a store without it fails."""
+    landings.finish(project, {"a": {"a.txt": "one"}})
+    landings.land(project)
+    project.store.set_retention("tasks", "*", 0)
+    project.store.remove_expired()
+    assert project.store.removed_task("a").receipts
+    assert "The store has the same receipts" in cli.run("verify", "main", "--receipts")
+    with tessera.open(tmp_path / "other.db") as store:
+        assert "the store has no task a" in str(verify(project.path, "main", store=store).commits[0].problem)
+        store.define_queue("fixes")
+        store.enqueue(queue="fixes", kind="code", brief={}, task_id="a")
+        store.submit("a", store.claim("fixes", "agent").fencing_token, {}, "a")
+        assert "a different receipt" in str(verify(project.path, "main", store=store).commits[0].problem)
+
+
+def test_key_is_hidden_from_the_sandbox(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+    """Setup, the agent and the check cannot read the key, even if the settings name its directory."""
+    secret = keys.secret().hex()
+    seen = tmp_path / "seen"
+    seen.mkdir()
+
+    def probe(name: str) -> str:
+        return f"(cat {keys.directory()}/private-key; env) > {seen}/{name} 2>&1"
+
+    swarm.sandbox = {
+        "read": [str(tmp_path), str(keys.directory())],
+        "write": [str(seen), str(tmp_path / "scripts")],
+    }
+    swarm.workspace = {"setup": probe("setup")}
+    swarm.task("a", f"{probe('agent')} || true; echo one > a.txt")
+    messages = swarm.drain(check=probe("check"))
+    assert verify(project.path, "main").ok
+    assert sorted(os.listdir(seen)) == ["agent", "check", "setup"]
+    for file in (*seen.iterdir(), *tmp_path.glob("tessera.db*")):
+        assert secret.encode() not in file.read_bytes()
+    assert secret not in messages
