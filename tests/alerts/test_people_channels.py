@@ -19,6 +19,7 @@ from tessera.testing import World
 from tests.alerts.mail_server import MailServer
 from tests.alerts.polling import ManualNotifier, park_with
 from tests.alerts.receiver import Receiver
+from tests.support.reviews import park_for_review
 
 pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")  # by Apprise
 
@@ -93,6 +94,19 @@ def test_mattermost_gets_a_code_block_without_mentions(deliver: Deliver, chat: R
     assert re.findall(r"\w*@\w+", post) == ["ann@example"]
     _title, link = (token.content for token in MarkdownIt().parse(post) if token.type == "inline")
     assert link.startswith("http://127.0.0.1:1/")
+
+
+def test_a_review_alert_has_the_command_and_the_page(
+    deliver: Deliver, chat: Receiver, store: Tessera
+) -> None:
+    """The alert names the user's task, not its landing."""
+    question_id = park_for_review(store, "code", "fix")
+    deliver(f"json://127.0.0.1:{chat.port}/")
+
+    (title,), (post,) = posts(chat, "title"), posts(chat, "message")
+    assert "task fix needs review" in title
+    assert "Review with: tessera review show fix" in post
+    assert f"/work/reviews/{question_id}" in post
 
 
 def test_control_characters_cannot_hide_part_of_a_question(deliver: Deliver, chat: Receiver) -> None:

@@ -21,7 +21,7 @@ from tessera.swarm.supervisor.drain import Drain
 from tests.forges.fixtures import *  # noqa: F403
 from tests.forges.proxy import LossyProxy
 from tests.forges.team import Json, Team
-from tests.swarm.cli_runner import InProcess
+from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.landings import predicates
 from tests.swarm.project import Project
@@ -402,3 +402,21 @@ def test_ticks_are_refused() -> None:
     text += '[forge]\nkind = "gitea"\nurl = "http://127.0.0.1/o/n"\n[forge.pull_requests]\n'
     with pytest.raises(InvalidRequest, match="remove `tick`"):
         config.parse(text.encode(), Path("swarm.toml"))
+
+
+@long_only
+def test_each_round_is_reviewed_first_and_a_rejection_closes_the_pull_request(
+    swarm: ForgeSwarm, cli: InProcess
+) -> None:
+    swarm.sections["review"] = {"person": True}
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    swarm.run_until(lambda: "Do a" in cli.run("review", "list"))
+    assert swarm.team.pulls() == []
+    cli.run("review", "approve", "a")
+    pull = swarm.reach("a", "CI")
+    swarm.team.finish_ci(head(swarm, pull), passed=False, log="wrong")
+
+    assert swarm.reach("a", "an answer", rounds=2)["head"]["sha"] == pull["head"]["sha"]
+
+    cli.paste(advice_in(cli.run("review", "show", "a"))[-1])
+    assert swarm.reach("a", "failed")["state"] == "closed"

@@ -248,7 +248,7 @@ def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProc
     swarm.sections.clear()
 
     assert "rejected by" in swarm.land(strategy="squash")  # also by a lander that requires no reviews
-    assert outcome(project, "unlanded")["why"].endswith("rejected.\n\nNot needed.")
+    assert outcome(project, "unlanded")["why"].endswith("rejected it.\n\nNot needed.")
 
     swarm.sections["review"] = {"person": True}
     project.store.release("land:last", held.fencing_token)

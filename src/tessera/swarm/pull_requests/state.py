@@ -127,6 +127,8 @@ def link_of(store: Tessera, task: TaskView) -> Link | None:
         return None
     if latest.deciding.state in ("done", "dead", "cancelled"):
         return Link(record.number, record.url, None)
+    if latest.deciding.wait_reason == "input":  # for example, the new commit needs a person's review first
+        return Link(record.number, record.url, Awaited.ANSWER)
     return Link(record.number, record.url, (state and state.waiting_for) or Awaited.AGENT)
 
 

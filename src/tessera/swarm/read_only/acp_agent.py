@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from tessera.core.errors import InvalidRequest
 from tessera.core.safe_text import shortened
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget, without_store
+from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget
 from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.conversation import Conversation, TurnFailed
@@ -41,6 +41,7 @@ class AcpAgent:
         worktree: Worktree,
         scratch: Path,
         say: Callable[[str], object],
+        env: Mapping[str, str],
     ) -> None:
         """Start the program, with its temporary files in `scratch`. Raise `CannotRun` if that fails."""
         self._name = choice.name
@@ -58,9 +59,7 @@ class AcpAgent:
         with_plugin = with_usage_plugin(program, scratch, user_environment(workspaces))
         access = Access(read=(scratch,))
         try:
-            process = AcpProcess(
-                with_plugin, workspaces, worktree, without_store(), scratch / "stderr", access
-            )
+            process = AcpProcess(with_plugin, workspaces, worktree, env, scratch / "stderr", access)
         except CannotStart as error:
             raise CannotRun(str(error)) from error
         self._conversation = Conversation(program, process, self._decide, self._progress, self._usage)

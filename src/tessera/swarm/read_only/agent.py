@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import tempfile
+from collections.abc import Mapping
 from typing import Final, Protocol
 
-from tessera.core.store_urls import TASK_SCHEME
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import named_programs
 from tessera.swarm.runners.choices import Choice
@@ -21,13 +20,6 @@ from tessera.worker.agent_runs import AgentRun, parse_run
 from tessera.worker.program import CANNOT_RUN
 
 ANSWER_BYTES_MAX: Final = 10_000_000
-_CREDENTIALS: Final = (
-    "TESSERA_KEY",
-    "TESSERA_D1_SECRET",
-    "TESSERA_EDGE_SECRET",
-    "PGPASS",
-    "PGSERVICE",
-)  # prefixes
 
 
 class AgentError(Exception):
@@ -46,12 +38,6 @@ class CannotRun(AgentError):
 
 class OverBudget(AgentError):
     """The agent has spent its budget."""
-
-
-def without_store() -> dict[str, str]:
-    """Return the variables that hide the store and its credentials from an agent outside a sandbox."""
-    hidden = dict.fromkeys((name for name in os.environ if name.startswith(_CREDENTIALS)), "")
-    return hidden | {"TESSERA_STORE": TASK_SCHEME + os.devnull}
 
 
 class Agent(Protocol):
@@ -75,7 +61,10 @@ class Agent(Protocol):
 class CommandAgent:
     """Runs a plain command for each prompt. It has no memory, so it gets the earlier exchanges too."""
 
-    def __init__(self, choice: Choice, workspaces: Workspaces, worktree: Worktree) -> None:
+    def __init__(
+        self, choice: Choice, workspaces: Workspaces, worktree: Worktree, env: Mapping[str, str]
+    ) -> None:
+        self._env = env
         self._choice = choice
         self._workspaces = workspaces
         self._worktree = worktree
@@ -102,7 +91,7 @@ class CommandAgent:
             stdin.write(self._transcript.encode(errors="replace"))
             stdin.seek(0)
             env = {
-                **without_store(),
+                **self._env,
                 **granted.env,
                 **({"TESSERA_MODEL": choice.model} if choice.model else {}),
             }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -12,6 +12,7 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.read_only.agent import Agent, CommandAgent
 from tessera.swarm.runners.choices import choices_of
 from tessera.swarm.runners.task_costs import TaskBudget
+from tessera.swarm.workspace.launcher import NO_VARIABLES
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.wake.processes import started
 
@@ -36,18 +37,26 @@ def worktree_at(workspaces: Workspaces, commit: str, prefix: str, suffix: str = 
 
 
 def start_agent(
-    block: Agents, workspaces: Workspaces, worktree: Worktree, scratch: Path, say: Callable[[str], object]
+    block: Agents,
+    workspaces: Workspaces,
+    worktree: Worktree,
+    scratch: Path,
+    say: Callable[[str], object],
+    env: Mapping[str, str] = NO_VARIABLES,
 ) -> Agent:
     """Start a block's program or command. Raise `AgentError` if that fails.
 
-    `scratch` is a directory for temporary files, and `say` receives the agent's progress.
+    `scratch` is a directory for temporary files, `say` receives the agent's progress, and `env` overrides
+    its environment.
     """
     choice = choices_of(block)[0]
     if block.program is None:
-        return CommandAgent(choice, workspaces, worktree)
+        return CommandAgent(choice, workspaces, worktree, env)
     from tessera.swarm.read_only.acp_agent import AcpAgent  # deferred: its SDK takes a second to load
 
-    return AcpAgent(choice, TaskBudget(block.task_usd, block.task_tokens), workspaces, worktree, scratch, say)
+    return AcpAgent(
+        choice, TaskBudget(block.task_usd, block.task_tokens), workspaces, worktree, scratch, say, env
+    )
 
 
 def _discard(workspaces: Workspaces, worktree: Worktree) -> None:

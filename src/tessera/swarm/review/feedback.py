@@ -6,7 +6,7 @@ from typing import Final
 
 from tessera.reviews.diffs import Diff
 from tessera.reviews.display import revealed
-from tessera.reviews.models import Comment, Verdict
+from tessera.reviews.models import REQUEST_CHANGES, Comment, Verdict
 
 QUOTED_LINES: Final = 3  # the commented line and those before it
 QUOTED_CHARS_MAX: Final = 300  # of one line
@@ -14,10 +14,11 @@ QUOTED_CHARS_MAX: Final = 300  # of one line
 
 def text_of(verdict: Verdict, reviewer: str, diff: Diff) -> str:
     """Return a verdict's comments, each with its file, its line and the code that it refers to."""
+    headline = f"{reviewer} {verdict.verb}{'' if verdict.decision == REQUEST_CHANGES else ' it'}"
     if not verdict.has_reasons:
-        return f"{reviewer} {verdict.verb} without a comment."
+        return f"{headline} without a comment."
     paragraphs = [verdict.comment.strip(), *(_quoted(comment, diff) for comment in verdict.comments)]
-    return f"{reviewer} {verdict.verb}.\n\n" + "\n\n".join(filter(None, paragraphs))
+    return f"{headline}.\n\n" + "\n\n".join(filter(None, paragraphs))
 
 
 def _quoted(comment: Comment, diff: Diff) -> str:

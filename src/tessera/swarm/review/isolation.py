@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core import untrusted_files
+from tessera.core.store_urls import TASK_SCHEME
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.worktree import Worktree
 
@@ -21,6 +22,7 @@ _AGENT_FILES: Final = re.compile(
     r"|(agents?|claude|context|gemini|qwen)(\.(local|override))?\.md|opencode\.jsonc?",
     re.IGNORECASE,
 )
+_STORE_VARIABLES: Final = re.compile(r"TESSERA_(?!WORKTREE|PORT_)|PGPASS|PGSERVICE")
 _WORD: Final = re.compile(r"""[^\s'";|&<>()=]+""")
 
 
@@ -35,6 +37,12 @@ def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) 
     for parent, directories, files in os.walk(worktree.path):
         for name in filter(_AGENT_FILES.fullmatch, (*directories, *files)):
             untrusted_files.remove(worktree.path, Path(parent, name).relative_to(worktree.path))
+
+
+def without_store() -> dict[str, str]:
+    """Return the variables that hide the store and its credentials from an agent outside a sandbox."""
+    hidden = dict.fromkeys(filter(_STORE_VARIABLES.match, os.environ), "")
+    return hidden | {"TESSERA_STORE": TASK_SCHEME + os.devnull}
 
 
 def conventions(git: Git, commit: str) -> str:

@@ -27,7 +27,7 @@ from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.runners.agent_limits.queue_budgets import QueueBudget
 from tessera.swarm.runners.choices import choices_of
 from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX, SCRATCH_PREFIX
-from tessera.swarm.runners.task_costs import ModelJob
+from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, used_by
 from tessera.swarm.runners.usage_limits import is_limit, paused_until
 from tessera.swarm.runners.work import Cause, split_brief
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
@@ -40,6 +40,7 @@ ANSWERS_MAX: Final = 3  # including the first
 POLL_SECONDS: Final = 0.2
 USAGE_POLLS: Final = 10  # between two records of the usage
 BUDGET_WAIT_SECONDS: Final = 5.0
+_OVER_BUDGET: Final = "has spent its budget for one review"
 
 
 class GaveUp(Exception):
@@ -98,16 +99,19 @@ class Reviewer:
             Limited: The account is now paused.
             Stopped: The worker is shutting down.
         """
+        context, budget = candidate.context, TaskBudget(self._block.task_usd, self._block.task_tokens)
+        if budget.question({}, used_by(context.store, context.lease.task_id)):  # by interrupted conversations
+            raise GaveUp(_OVER_BUDGET)
         review_id = self._runtime.new_id("rv_")
         recorder = recording.current()
         recorder.add("notice", f"Review of {preview.review.short_commit} by {self.name}")
         try:
             request = self._prepare(candidate, preview, review_id)
-            asyncio.run(self._run(candidate.context, preview, review_id, request, save))
+            asyncio.run(self._run(context, preview, review_id, request, save))
         except (CannotRun, SandboxUnavailable, OSError) as error:
             raise Blocked(Kind.PROGRAM, recorder.redact(f"the reviewer cannot start: {error}")) from error
         except OverBudget as error:
-            raise GaveUp("has spent its budget for one review") from error
+            raise GaveUp(_OVER_BUDGET) from error
         except AgentError as error:
             self._pause_if_limited(error)
             raise
@@ -152,7 +156,9 @@ class Reviewer:
 
         with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
             context.progress(f"{self.name} is reviewing")
-            agent = throwaway.start_agent(self._block, self._workspaces, preview.worktree, scratch, report)
+            agent = throwaway.start_agent(
+                self._block, self._workspaces, preview.worktree, scratch, report, isolation.without_store()
+            )
             jobs, status = _Jobs(context, agent), "incomplete"
             conversation = asyncio.ensure_future(_converse(agent, review_id, request))
             try:

@@ -1,0 +1,41 @@
+"""Reviews of very large changes, and the verdicts that are not accepted."""
+
+from __future__ import annotations
+
+import hashlib
+
+import pytest
+
+from tessera.reviews import diffs
+from tessera.swarm.review import prompt
+from tessera.swarm.review.preview import PACKED_DIFF_CHARS_MAX
+
+APPROVAL = '{"review": "rv_1", "decision": "approve"}'
+
+
+def test_a_diff_of_many_files_fits_and_counts_what_it_leaves_out() -> None:
+    names = [hashlib.sha256(b"%d" % number).hexdigest() for number in range(10_000)]
+    files = tuple(diffs.File(name, added=1, patch="@@ -0,0 +1 @@\n+x\n") for name in names)
+
+    packed = diffs.pack(diffs.Diff(files, len(files), len(files), 0), PACKED_DIFF_CHARS_MAX)
+
+    diff = diffs.unpack(packed)
+    assert len(packed) <= PACKED_DIFF_CHARS_MAX
+    assert diff.size == "10,000 files, +10,000 -0"
+    assert f"and {10_000 - len(diff.files):,} of those are not even listed" in diff.truncation
+
+
+def test_only_the_verdict_at_the_end_counts() -> None:
+    rejection = '{"review": "rv_1", "decision": "request-changes", "comment": "Use {\\"a\\": 1}."}'
+    assert prompt.verdict_in("rv_1", f"{APPROVAL}\n```json\n{rejection}\n```\n").decision == "request-changes"
+    for message in (
+        "",
+        prompt.correction("rv_1", "a command that repeats its prompt"),
+        f'{{"quoted": {APPROVAL}}}',
+        APPROVAL.replace("approve", "reject"),
+        APPROVAL.replace("approve", "request-changes"),
+        APPROVAL.replace("}", ', "comment": "\\ud800"}'),
+        APPROVAL.replace("}", f', "comment": "{"x" * prompt.VERDICT_BYTES_MAX}"}}'),
+    ):
+        with pytest.raises(ValueError, match="."):
+            prompt.verdict_in("rv_1", message)
