@@ -6,7 +6,7 @@ import msgspec
 
 from tessera.library import Tessera
 from tessera.reviews import diffs, questions
-from tessera.reviews.models import CHECKPOINT_KEY, Comment, Review, Verdict
+from tessera.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
 
 COMMIT = "5d1c0e7b9a3f48c2a6e1d40b7f92c83e6a5b1f04"
 _PATCH = """\

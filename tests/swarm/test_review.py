@@ -12,7 +12,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import Forbidden, InvalidRequest
-from tessera.reviews.models import Review, review_in
+from tessera.reviews.verdicts import Review, review_in
 from tessera.swarm.review import stage
 from tessera.swarm.supervisor import summary, task_status
 from tessera.swarm.supervisor.advice import Advice

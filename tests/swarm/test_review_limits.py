@@ -37,5 +37,5 @@ def test_only_the_verdict_at_the_end_counts() -> None:
         APPROVAL.replace("}", ', "comment": "\\ud800"}'),
         APPROVAL.replace("}", f', "comment": "{"x" * prompt.VERDICT_BYTES_MAX}"}}'),
     ):
-        with pytest.raises(ValueError, match="."):
+        with pytest.raises(ValueError, match=r"."):
             prompt.verdict_in("rv_1", message)

@@ -161,10 +161,11 @@ def pack(diff: Diff, chars_max: int) -> str:
     """Compress a diff into at most `chars_max` ASCII characters, truncating it if necessary."""
     room = UNPACKED_BYTES_MAX
     while True:
-        packed = base64.b85encode(zlib.compress(msgspec.json.encode(diff.limited(room)), 9)).decode()
+        encoded = msgspec.json.encode(diff.limited(room))
+        packed = base64.b85encode(zlib.compress(encoded)).decode()
         if len(packed) <= chars_max:
             return packed
-        room = room * 7 // 8
+        room = int(min(room, len(encoded)) * min(0.9, (chars_max / len(packed)) ** 0.5))
 
 
 def unpack(packed: str) -> Diff:

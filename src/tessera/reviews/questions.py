@@ -9,7 +9,7 @@ import msgspec
 
 from tessera.queue import review_authors
 from tessera.reviews.display import one_line
-from tessera.reviews.models import (
+from tessera.reviews.verdicts import (
     APPROVE,
     COMMENT_CHARS_MAX,
     COMMENTS_MAX,

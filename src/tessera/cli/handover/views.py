@@ -12,7 +12,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.safe_text import visible
 from tessera.queue.input_schema import is_absent, template
 from tessera.reviews import questions as review_questions
-from tessera.reviews.models import without_diff
+from tessera.reviews.verdicts import without_diff
 
 
 @view

@@ -12,7 +12,7 @@ from tessera.cli.common import options
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.reviews.models import Decision
+    from tessera.reviews.verdicts import Decision
 
 _LINE_COMMENT: Final = re.compile(r"(.+?):(-?[1-9][0-9]{0,8}):\s*(\S.*)", re.DOTALL)
 _TASK = click.argument("task_id", metavar="TASK", type=options.TASK_ID)
@@ -153,7 +153,7 @@ def _decide(
     comments: Sequence[re.Match[str]],
 ) -> None:
     from tessera.cli.review import lookup
-    from tessera.reviews.models import Comment, Verdict
+    from tessera.reviews.verdicts import Comment, Verdict
 
     pending = lookup.of_task(store, task_id)
     pending.require_commit(commit)

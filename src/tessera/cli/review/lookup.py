@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.reviews import questions
-from tessera.reviews.models import Review, Verdict, review_in
+from tessera.reviews.verdicts import Review, Verdict, review_in
 from tessera.swarm import blockers
 from tessera.swarm.landing import tasks as landing_tasks
 

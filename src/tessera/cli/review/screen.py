@@ -17,7 +17,7 @@ from tessera.cli.review import views
 from tessera.core.errors import TesseraError
 from tessera.core.safe_text import visible
 from tessera.reviews import display
-from tessera.reviews.models import APPROVE, REJECT, REQUEST_CHANGES, Comment, Decision, Verdict
+from tessera.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Decision, Verdict
 
 if TYPE_CHECKING:
     from tessera.cli.review.lookup import Pending

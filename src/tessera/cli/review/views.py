@@ -11,7 +11,7 @@ from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.review.lookup import Decided, Entries, Pending
 from tessera.reviews import display
 from tessera.reviews.diffs import File
-from tessera.reviews.models import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
+from tessera.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
 
 _STYLES: Final = {"added": "green", "removed": "red", "hunk": "cyan", "note": "dim", "context": ""}
 _ESCAPE_STYLE: Final = "bold reverse"

@@ -18,7 +18,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFoun
 from tessera.core.limits import PAGE_MAX
 from tessera.reviews import questions
 from tessera.reviews.diffs import Diff
-from tessera.reviews.models import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review, Verdict, review_in
+from tessera.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review, Verdict, review_in
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of

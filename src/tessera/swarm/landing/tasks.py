@@ -18,7 +18,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.reviews.models import review_in
+from tessera.reviews.verdicts import review_in
 from tessera.swarm.landing import outcomes
 from tessera.swarm.runners.work import RETURNED, Returned, split_brief, stored_output
 from tessera.transcripts.related_tasks import derived_id

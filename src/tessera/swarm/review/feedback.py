@@ -6,7 +6,7 @@ from typing import Final
 
 from tessera.reviews.diffs import Diff
 from tessera.reviews.display import revealed
-from tessera.reviews.models import REQUEST_CHANGES, Comment, Verdict
+from tessera.reviews.verdicts import REQUEST_CHANGES, Comment, Verdict
 
 QUOTED_LINES: Final = 3  # the commented line and those before it
 QUOTED_CHARS_MAX: Final = 300  # of one line

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from tessera.core.errors import TesseraError
 from tessera.reviews import questions
-from tessera.reviews.models import APPROVE
+from tessera.reviews.verdicts import APPROVE
 from tessera.swarm import blockers
 
 if TYPE_CHECKING:

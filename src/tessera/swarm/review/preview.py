@@ -10,7 +10,7 @@ from typing import Final
 
 from tessera.core.runtime import Runtime
 from tessera.reviews import diffs
-from tessera.reviews.models import Review
+from tessera.reviews.verdicts import Review
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError

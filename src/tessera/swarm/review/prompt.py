@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from tessera.reviews.diffs import Diff
 from tessera.reviews.display import one_line, revealed
-from tessera.reviews.models import REQUEST_CHANGES, Comment, Review, Verdict
+from tessera.reviews.verdicts import REQUEST_CHANGES, Comment, Review, Verdict
 from tessera.swarm.runners.work import fitted
 
 DIFF_CHARS_MAX: Final = 150_000

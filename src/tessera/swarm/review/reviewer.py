@@ -12,7 +12,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.core.timestamps import rfc3339
 from tessera.library import Tessera
-from tessera.reviews.models import Verdict
+from tessera.reviews.verdicts import Verdict
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
 from tessera.swarm.landing import tasks

@@ -20,7 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.reviews import questions
-from tessera.reviews.models import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict, review_in
+from tessera.reviews.verdicts import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict, review_in
 from tessera.swarm import blockers
 from tessera.swarm.git import provenance
 from tessera.swarm.landing import checkpoint
