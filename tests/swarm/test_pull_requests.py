@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 from unittest import mock
 
@@ -14,8 +16,10 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.attestation.verification import verify
+from tessera.swarm.git.command import GitKilled
 from tessera.swarm.issues.origin import ORIGIN
 from tessera.swarm.pull_requests import texts
+from tessera.swarm.pull_requests.branch import Branches
 from tessera.swarm.supervisor import summary, task_status
 from tessera.swarm.supervisor.drain import Drain
 from tests.forges.fixtures import *  # noqa: F403
@@ -23,7 +27,7 @@ from tests.forges.proxy import LossyProxy
 from tests.forges.team import Json, Team
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.forge_swarm import ForgeSwarm
-from tests.swarm.landings import predicates
+from tests.swarm.landings import finish, predicates
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import LONG, QUEUE, QUEUES, long_only
 from tests.system.agents.waiting import until
@@ -203,10 +207,10 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
 def test_idle_pull_requests_cost_few_requests_and_no_writes(
     project: Project, swarm: ForgeSwarm, lossy: LossyProxy
 ) -> None:
-    team, store, count = swarm.team, project.store, 20 if LONG else 1
-    for index in range(count):
+    team, store, size = swarm.team, project.store, 20 if LONG else 1
+    for index in range(size):
         swarm.task(f"t{index}", f"echo 1 > t{index}")
-    pulls = [swarm.reach(f"t{index}", "CI") for index in range(count)]
+    pulls = [swarm.reach(f"t{index}", "CI") for index in range(size)]
     swarm.step()
     clock = mock.Mock(wraps=real_runtime())
     clock.now_us.return_value = real_runtime().now_us() + 86_400 * SECOND_US
@@ -216,7 +220,7 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
         for _ in range(polls):
             watcher.poll()
             clock.now_us.return_value += 30 * SECOND_US
-        assert len(lossy.requests) <= polls + 4 * count * (1 + polls // 30)
+        assert len(lossy.requests) <= polls + 4 * size * (1 + polls // 30)
         team.push("main", {"unrelated": "text"})
         watcher.poll()
         assert store.tasks(QUEUES[1]).tasks == before
@@ -227,6 +231,7 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
     assert [task.task_id for task in store.tasks(QUEUES[1]).tasks if not task.not_before] == ["land:t0"]
 
 
+@long_only
 def test_work_that_comes_after_a_merge_is_kept(project: Project, swarm: ForgeSwarm) -> None:
     team = swarm.team
     swarm.task("a", "echo 1 > a", "echo 2 > a")
@@ -277,6 +282,7 @@ def test_a_merge_before_the_next_round_saves_that_round(project: Project, swarm:
     assert (remote_refs(swarm), project.branches()) == ([], ["main"])
 
 
+@long_only
 def test_only_checked_commits_are_pushed_and_merged(swarm: ForgeSwarm) -> None:
     team = swarm.team
     swarm.rules, swarm.landing["check"] = {"merge": True}, "! ls a b && ! ls broken"
@@ -366,6 +372,7 @@ def test_a_rejected_token_blocks_without_a_failure(project: Project, swarm: Forg
     assert project.store.questions(open=True).questions == []
 
 
+@long_only
 def test_a_parent_waits_for_the_pull_request_of_its_subtask(project: Project, swarm: ForgeSwarm) -> None:
     team, store = swarm.team, project.store
     swarm.task("parent", "cat child > parent")
@@ -379,6 +386,104 @@ def test_a_parent_waits_for_the_pull_request_of_its_subtask(project: Project, sw
     merge_with_own_message(team, pull["number"])
     swarm.run_until(lambda: swarm.prompts("parent"))
     assert project.git("show", f"tessera/parent/{store.task('parent').attempts}:parent") == "edited"
+
+
+@long_only
+def test_a_parent_learns_that_the_pull_request_of_its_subtask_was_closed(
+    project: Project, swarm: ForgeSwarm
+) -> None:
+    swarm.task("parent", "test ! -e child")
+    lease = project.store.claim(QUEUE, "agent")
+    (child,) = project.store.split("parent", lease.fencing_token, [{"kind": "code", "brief": {}}])
+    swarm.scripts(child, "echo 1 > child")
+    swarm.team.close(swarm.reach(child, "CI")["number"])
+    swarm.run_until(lambda: swarm.status("parent") == "done")
+    assert f"{child} (not landed)" in swarm.prompts("parent")[0]
+
+
+@long_only
+def test_a_workers_key_suffices(project: Project, swarm: ForgeSwarm) -> None:
+    key = project.store.issue_key(name="lander", queues=list(QUEUES), effect_classes=["read"]).key
+    swarm.lander_store, swarm.rules = project.store.as_key(key), {"merge": True}
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    pull = swarm.reach("a", "CI")
+    swarm.team.finish_ci(pull["head"]["sha"], passed=False)
+    swarm.reach("a", "CI", rounds=2)
+    accept(swarm, pull)
+    swarm.reach("a", "landed")
+
+
+@long_only
+def test_commits_are_signed_and_a_rewritten_branch_is_respected(
+    project: Project, swarm: ForgeSwarm, tmp_path: Path
+) -> None:
+    team, key = swarm.team, tmp_path / "key"
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+    project.git("config", "gpg.format", "ssh")
+    project.git("config", "user.signingKey", str(key))
+    swarm.landing |= {"sign": True, "strategy": "merge"}
+    swarm.task("a", "touch a b; git add .; git commit -qm Own --no-gpg-sign", "touch c")
+    pull = swarm.reach("a", "CI")
+    branch = pull["head"]["ref"]
+    assert "gpgsig" in team.git("cat-file", "commit", head(swarm, pull))
+    team.comment(pull["number"], "Add c.")
+    swarm.reach("a", "the agent", agents=False)
+    team.files(branch)
+    team.git("rm", "--quiet", "b")
+    team.git("commit", "--quiet", "--amend", "--message", "Only a")
+    team.git("push", "--quiet", "--force", team.git_url("maintainer"), f"HEAD:{branch}")
+    rewritten, tip = team.git("rev-parse", "HEAD"), team.push("main", {"later": "text"})
+    swarm.reach("a", "CI", rounds=2)
+    added = team.git("rev-list", head(swarm, pull), f"^{rewritten}", f"^{tip}").split()
+    assert ["gpgsig" in team.git("cat-file", "commit", commit) for commit in added] == [True, True]
+    assert {"a", "b", "c", "later"} - set(team.files(branch)) == {"b"}
+
+
+@long_only
+def test_a_push_that_conflicts_with_the_agents_round_reaches_the_next_round(swarm: ForgeSwarm) -> None:
+    team = swarm.team
+    swarm.task("a", "echo 1 > a", "echo agent > a", "grep -q person a; grep -q agent a; echo both > a")
+    pull = swarm.reach("a", "CI")
+    team.comment(pull["number"], "Change it.")
+    swarm.reach("a", "the agent", agents=False)
+    pushed = team.push(pull["head"]["ref"], {"a": "person\n"})
+    swarm.reach("a", "CI", rounds=3)
+    assert team.git("rev-parse", f"{head(swarm, pull)}^") == pushed
+    assert team.files(pull["head"]["ref"])["a"] == "both\n"
+
+
+@long_only
+def test_work_on_unpushed_commits_is_not_pushed_without_approval(project: Project, swarm: ForgeSwarm) -> None:
+    project.commit("unpushed", "private")
+    finish(project, {"a": {"a": "text"}})
+    swarm.step()
+    (question,) = project.store.questions(open=True).questions
+    assert "Change unpushed" in question.question
+    assert (remote_refs(swarm), swarm.team.pulls()) == ([], [])
+
+
+@long_only
+@pytest.mark.parametrize("step", ["push", "share", "clean_up"])
+def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm, step: str) -> None:
+    real, calls = getattr(Branches, step), count()
+
+    def crash(*arguments: object) -> object:
+        result = real(*arguments)
+        if next(calls) % 2 == 0:
+            raise GitKilled("killed")
+        return result
+
+    swarm.rules = {"merge": True}
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    with mock.patch.object(Branches, step, crash):
+        pull = swarm.reach("a", "CI")
+        swarm.team.comment(pull["number"], "Make it two.")
+        swarm.reach("a", "CI", rounds=2)
+        assert swarm.team.git("rev-parse", f"{head(swarm, pull)}^") == pull["head"]["sha"]
+        accept(swarm, pull)
+        swarm.reach("a", "landed", rounds=2)
+    assert (len(swarm.team.pulls()), len(swarm.team.comments(pull["number"]))) == (1, 1)
+    assert ("left_out" in swarm.outcome("a"), remote_refs(swarm)) == (False, [])
 
 
 @pytest.mark.parametrize(

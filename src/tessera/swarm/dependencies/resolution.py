@@ -126,6 +126,14 @@ def results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
             yield Outcome(task.task_id, task.kind, state, output, None, None)
 
 
+def subtask_results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
+    """Yield the result of each subtask. One whose work could not land has no output."""
+    for child in lease.children:
+        subtask = resolve(store, child.task_id) if child.state == "done" else None
+        has_failed = subtask is not None and subtask.state is State.FAILED
+        yield Outcome(child.task_id, child.kind, "not landed", None, None, None) if has_failed else child
+
+
 def _latest(store: Tessera, task_id: str) -> TaskView | None:
     try:
         return store.task(task_id, follow=True)

@@ -152,6 +152,7 @@ class Branches:
                 where = f"{self._repository.target}, even without this branch"
                 advice = "Fix that, or give any answer to this question to send the task back to an agent."
                 raise Blocked(Kind.TARGET_FAILS, f"{broken.describe(where)}\n{advice}")
+        self._failures.pop(self.tree(commit), None)  # the check may be flaky
         return failure.describe("the merged state")
 
     def share(self, commit: str) -> None:

@@ -116,7 +116,6 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         repository.target,
         work.branch,
         repository.remote.label,
-        file_count=len(git.changed_files(f"{commit}^", commit)) if visit.earlier else None,
         pull_request=url,
         head=head,
         approvers=tuple(sorted(review.author for review in approvals)),

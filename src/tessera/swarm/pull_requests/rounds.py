@@ -51,20 +51,22 @@ class Round:
         """Return None if nothing stands in the way. `problems` maps a kind of problem to its details."""
         visit, state, asked = self._visit, self._state, self._question
         keys = {f"{kind}:{self._head[:12]}" for kind in problems}
-        if asked is not None and asked.answer == RETRY:
+        if asked is not None and asked.answer == RETRY and (problems or self.requests or self._is_declined):
             return self._send_back(problems, *keys, asked.question_id)
         if asked is not None and (asked.answer == ACCEPT or self._approvals - visit.handled):
             state.handle(*self.requests, *self._approvals)
             self.requests, state.is_unchanged = {}, False
             if asked.answer == ACCEPT:
-                state.handle(*keys, *(f"{ACCEPT} {key}" for key in keys))
+                state.handle(*state.asked_about, *(f"{ACCEPT} {key}" for key in state.asked_about))
                 self.withdraw_question()
         has_rounds = visit.candidate.causes.count(Cause.PULL_REQUEST) < visit.services.rules.rounds
         if has_rounds and (self.requests or keys - visit.handled):
             return self._send_back(problems, *keys)
         if self.requests or self._is_declined or {f"{ACCEPT} {key}" for key in keys} - visit.handled:
+            state.asked_about = sorted(keys)
             return self._ask(problems)
         if problems:
+            self.withdraw_question()
             return visit.wait(Awaited.CI if [*problems] == [CI] else Awaited.MERGE)
         return None
 

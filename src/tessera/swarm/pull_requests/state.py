@@ -65,6 +65,7 @@ class State(Struct, omit_defaults=True):
     refused_at: int = 0  # when the forge last refused to merge, if nothing has happened since
     refusals: int = 0
     question_id: str | None = None  # of the open question
+    asked_about: list[str] = []  # the keys of the problems that it names
 
     @property
     def link(self) -> Link | None:

@@ -116,7 +116,7 @@ class Visit:
 
 
 def _branch_name(candidate: Candidate) -> str:
-    """Derive a name from the user's task. Its time of creation tells it from a namesake in another store."""
+    """Derive a name from the user's task. The time of its creation makes the name unique among stores."""
     task_id, created_at = tasks.attempts_of(candidate.task)[0], candidate.task.created_at
     with suppress(NotFound):
         created_at = candidate.context.store.task(task_id).created_at

@@ -1,6 +1,6 @@
 """Wake the landings whose pull request has changed, and close the pull requests of cancelled tasks.
 
-The watcher only saves time. It keeps nothing that matters, and a landing that it misses wakes by itself.
+The watcher keeps no state that matters. A landing that it misses is claimed when its delay ends.
 """
 
 from __future__ import annotations

@@ -227,6 +227,10 @@ class TaskHandler(ABC):
         if saved.continues:  # the feedback follows this prompt
             brief = split_brief(brief)[0]
         lease = msgspec.structs.replace(context.lease, brief=brief, dependencies=dependencies)
+        if self._repository.uses_pull_requests:  # the worktree lacks the work of a closed pull request
+            lease = msgspec.structs.replace(
+                lease, children=list(resolution.subtask_results(context.store, lease))
+            )
         return task_prompt.first(
             lease, context.handover, saved.worktree, self.rules, self._block.prompt, situation
         )
