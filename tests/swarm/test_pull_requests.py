@@ -138,6 +138,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert "your main was not updated: it has unpushed commits. Run: git pull" in "".join(swarm.messages)
 
 
+@long_only
 def test_a_conflict_goes_back_and_a_dependent_starts_from_a_persons_squash(
     project: Project, swarm: ForgeSwarm
 ) -> None:
@@ -175,7 +176,7 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
 ) -> None:
     team, store = swarm.team, project.store
     swarm.rules = {"merge": True, "rounds": 1}
-    swarm.task("a", "echo 1 > a", "echo 'The test is flaky.'", "echo 2 > a")
+    swarm.task("a", "echo 1 > a", f"echo 'The test is flaky.' {team.tokens['bot']}", "echo 2 > a")
     pull = swarm.reach("a", "CI")
     number = pull["number"]
     team.finish_ci(pull["head"]["sha"], passed=False, log="timeout")
@@ -184,6 +185,7 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     (comment,), (question,) = team.comments(number), store.questions(open=True).questions
     assert "the agent has changed nothing" in question.question
     assert "> The test is flaky." in comment["body"]
+    assert team.tokens["bot"] not in comment["body"]
 
     store.cancel("land:again1:a", "Not now.")
     swarm.step()

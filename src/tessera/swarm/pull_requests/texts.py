@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tessera.swarm.forges.model import Comment, Forge
+from tessera.swarm.transcript import recording
 
 CANCELLED: Final = "cancelled"  # starts the key of the comment with which Tessera closes a pull request
 _MARKER: Final = "<!-- tessera:"
@@ -27,7 +28,8 @@ def without_actions(text: str) -> str:
 
 
 def inert(text: str) -> str:
-    """Return text that closes no issue, mentions no account and contains none of Tessera's markers."""
+    """Return text that closes no issue, mentions no account, and contains no marker or known secret."""
+    text = recording.current().redact(text)
     return _MENTION.sub(rf"\1{_JOINER}", without_actions(text)).replace("<!--", f"<{_JOINER}!--")
 
 
