@@ -43,7 +43,7 @@ def head_commit(git_dir: Path) -> str | None:
 
 
 def loose_commit(git_dir: Path, revision: str) -> str | None:
-    """Return the commit of HEAD or of a full branch name if a file holds it. Otherwise only git can tell."""
+    """Return the commit of HEAD or of a full branch name if a file holds it. Otherwise return None."""
     value = text(git_dir, "HEAD") if revision == "HEAD" else SYMBOLIC + revision
     if value and value.startswith(SYMBOLIC):
         ref = value.removeprefix(SYMBOLIC)
