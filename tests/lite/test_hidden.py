@@ -144,6 +144,8 @@ def test_a_brief_is_shown_under_its_lease(populated: Tessera) -> None:
     for answer in (other.task(task_id), other.tasks().tasks[-1]):
         assert answer.brief is None
         assert not any(secret in repr(answer) for secret in SECRETS)
+    mine.append_transcript(task_id, lease.fencing_token, 1, [{"kind": "prompt", "text": lease.brief}])
+    assert [len(key.transcript(task_id).entries) for key in (mine, other)] == [1, 0]
     assert mine.park(task_id, lease.fencing_token, "why").brief is None
     assert other.resume(task_id, 1).brief is None
     assert other.cancel(task_id, "why").brief is None

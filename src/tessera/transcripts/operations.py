@@ -87,5 +87,5 @@ def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
 
 
 def size_of(text: str) -> int:
-    """Return how far an entry advances the cursor. An empty entry also needs a position of its own."""
+    """Return how far an entry advances the cursor. Even an empty entry needs a unique position."""
     return max(1, len(text.encode()))

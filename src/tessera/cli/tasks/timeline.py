@@ -98,7 +98,7 @@ class TimelineReader:
 
 
 class Printer:
-    """Formats consecutive entries. A streamed text, and a command's results, get no heading of their own."""
+    """Formats consecutive entries. A streamed text, and a command's results, get no separate heading."""
 
     def __init__(self) -> None:
         self._layout = display.Layout()

@@ -25,7 +25,7 @@ def current() -> Recorder:
 
 
 def of(context: Context) -> Recorder:
-    """Return an attempt's recorder, for code that runs in a thread of its own."""
+    """Return an attempt's recorder, for code that runs in another thread."""
     return _by_attempt.get(context) or Recorder(None)
 
 

@@ -112,6 +112,6 @@ def _common_length(secret: str, text: str) -> int:
 
 
 def _positions(text: str, part: str) -> Iterator[int]:
-    start = -1
-    while (start := text.find(part, start + 1)) >= 0:
+    start = -len(part)
+    while (start := text.find(part, start + len(part))) >= 0:
         yield start
