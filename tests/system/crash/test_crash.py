@@ -136,7 +136,8 @@ def test_scenario_reaches_every_crash_point() -> None:
     tested_elsewhere = {
         point for point in points.named_in() if point.startswith(("backup.", "restore.", "move."))
     }
-    assert points.named_in() - tested_elsewhere == set(baseline_run("direct")[0])
+    by_default = {"remove_transcripts.read", "remove_transcripts.written"}  # these need no retention period
+    assert (points.named_in() - tested_elsewhere) | by_default == set(baseline_run("direct")[0])
 
 
 @pytest.fixture
