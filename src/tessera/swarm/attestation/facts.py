@@ -26,7 +26,7 @@ def collect(git: Git, candidate: Candidate, landed: Landed, now: str) -> Stateme
     check = next((run for run in runs if run.tree), None)
     method: Method = "found"
     base = None
-    if landed.pull_request:
+    if landed.head:
         method, base = "pull-request", _base_of_pull_request(git, commit, landed.head)
     elif (advance := advances.read(candidate.context)) and advance.commit == commit:
         if advance.check:
@@ -58,10 +58,10 @@ def collect(git: Git, candidate: Candidate, landed: Landed, now: str) -> Stateme
     return statement.about(commit, tree, predicate)
 
 
-def _base_of_pull_request(git: Git, commit: str, head: str | None) -> str | None:
+def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
     """Return the target's commit before a forge merged, which is several commits back after a rebase."""
     parents = git.text("log", "--max-count=1", "--format=%P", commit, "--").split()
-    if len(parents) != 1 or head is None:
+    if len(parents) != 1:
         return parents[0] if parents else None
     log = ("log", "--ignore-missing", "--left-only", "--cherry-mark", "--format=%m %H %P")
     lines = map(str.split, git.text(*log, f"{commit}...{head}", "--").splitlines())

@@ -30,7 +30,7 @@ class Landed(Struct, frozen=True, omit_defaults=True):
     pushed_to: str | None = None
     file_count: int | None = None  # only if the branch also contains the work of other tasks
     pull_request: str | None = None  # its URL
-    head: str | None = None  # the pull request's last commit
+    head: str | None = None  # the pull request's last commit, if `landed` is known to be its merge
     approvers: tuple[str, ...] = ()  # the trusted accounts that approved the pull request's last commit
     checked: tuple[Checked, ...] = ()
     left_out: str | None = None  # the task's last commit, if a person merged the pull request without it

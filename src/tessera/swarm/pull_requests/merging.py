@@ -92,7 +92,8 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
     if pull_request.into != repository.target:
         return Refused(work.branch, f"a person has merged {url} into {pull_request.into} instead")
     tip = visit.branches.tip()
-    commit = pull_request.merge_commit or provenance.landed_as(git, head, tip, *work.bases) or tip
+    merged = pull_request.merge_commit or provenance.landed_as(git, head, tip, *work.bases)
+    commit = merged or tip
     if not git.is_ancestor(commit, tip):
         raise Blocked(
             Kind.REMOTE,
@@ -117,7 +118,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         work.branch,
         repository.remote.label,
         pull_request=url,
-        head=head,
+        head=head if merged else None,
         approvers=tuple(sorted(review.author for review in approvals)),
         checked=(*filter(None, [visit.state.checked]), *checked),
         left_out=None if is_complete else work.commit,
