@@ -23,6 +23,7 @@ from tessera.swarm.pull_requests.branch import Branches
 from tessera.swarm.supervisor import summary, task_status
 from tessera.swarm.supervisor.drain import Drain
 from tests.forges.fixtures import *  # noqa: F403
+from tests.forges.github.team import GitHubTeam
 from tests.forges.proxy import LossyProxy
 from tests.forges.team import Json, Team
 from tests.swarm.cli_runner import InProcess, advice_in
@@ -219,10 +220,13 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
     before, polls = store.tasks(QUEUES[1]).tasks, 120 if LONG else 4
     with swarm.watcher(clock, poll_seconds=30) as watcher:
         lossy.requests.clear()
+        used = team.server.used["bot"] if isinstance(team, GitHubTeam) else 0
         for _ in range(polls):
             watcher.poll()
             clock.now_us.return_value += 30 * SECOND_US
         assert len(lossy.requests) <= polls + 4 * size * (1 + polls // 30)
+        if isinstance(team, GitHubTeam):  # each resource counts once, and is then answered from its ETag
+            assert team.server.used["bot"] - used <= 1 + 4 * size
         team.push("main", {"unrelated": "text"})
         watcher.poll()
         assert store.tasks(QUEUES[1]).tasks == before
