@@ -117,7 +117,8 @@ class RemoteDestination(Destination):
                 raise Failed(
                     f"the push to {self._name} was rejected, so nothing has landed:\n{error}\n"
                     "If the branch is protected, land through pull requests: add [forge.pull_requests] to"
-                    " swarm.toml. `tessera tasks requeue` retries the landings that have died."
+                    ' swarm.toml. Or set into = "agents" under [landing] to land in another branch.'
+                    " `tessera tasks requeue` retries the landings that have died."
                 ) from error
             if tip == base.tip:
                 raise Blocked(Kind.REMOTE, f"cannot push to {self._name}: {error}") from error
