@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
 
@@ -16,9 +15,10 @@ from tests.swarm.conftest import project, swarm
 from tests.system.agents.conftest import shared_model
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
+from tests.system.forges.work import FILES
 
 pytest.register_assert_rewrite("tests.system.forges.scenario")
-from tests.system.forges.scenario import FILES, Scenario  # noqa: E402
+from tests.system.forges.scenario import Scenario  # noqa: E402
 
 __all__ = ["github_team", "make_team", "project", "shared_model", "swarm"]
 
@@ -31,9 +31,7 @@ def gitea(shared_model: Model) -> Iterator[Gitea]:
 
 
 @pytest.fixture
-def make_scenario(
-    shared_model: Model, make_team: Callable[..., Team], tmp_path: Path
-) -> Iterator[Callable[[str], Scenario]]:
+def make_scenario(shared_model: Model, make_team: Callable[..., Team]) -> Iterator[Callable[[str], Scenario]]:
     """A factory for the scenario on "gitea" or "github"."""
     with ExitStack() as stack:
 

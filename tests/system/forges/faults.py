@@ -30,7 +30,12 @@ class Faults:
         self._victims = dict(zip(_WRITES, victims, strict=True), prompt=WORKER)
         self._delays = {event: self._random.choice([0, 0, self._random.random()]) for event in self._victims}
         scenario.proxy.drop_randomly(seed, reads=0.01, writes=0.1)
-        for write in ("POST .*/pulls$", "(PUT|POST) .*/merge$", "POST .*/comments$", "POST .*/git-receive-pack$"):
+        for write in (
+            "POST .*/pulls$",
+            "(PUT|POST) .*/merge$",
+            "POST .*/comments$",
+            "POST .*/git-receive-pack$",
+        ):
             scenario.proxy.drop_next(write)
         scenario.proxy.after = self._after_request
         scenario.on_prompt = lambda: self._count("prompt")
@@ -48,7 +53,7 @@ class Faults:
             self._kill(event)
 
     def _kill(self, event: str) -> None:
-        """Kill the matching processes of the swarm. If an earlier kill has left none, wait for the restart."""
+        """Kill the matching processes. If an earlier kill has left none, wait for the restart."""
         victim, deadline, found = self._victims[event], time.monotonic() + 60, []
         while not found and time.monotonic() < deadline:
             for process in self._scenario.home.processes():

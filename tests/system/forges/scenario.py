@@ -69,8 +69,13 @@ class Scenario:
         self._token = team.tokens["bot"]
         home.model.requests.clear()
         home.model.script_for = self._direct_program
-        home.env |= {"TESSERA_PORT": "0", {"gitea": "GITEA_TOKEN", "github": "GH_ENTERPRISE_TOKEN"}[team.kind]: self._token}
-        home.write(".gitconfig", "[user]\nname = bot\nemail = bot@example.org\n[credential]\nhelper = store\n")
+        home.env |= {
+            "TESSERA_PORT": "0",
+            {"gitea": "GITEA_TOKEN", "github": "GH_ENTERPRISE_TOKEN"}[team.kind]: self._token,
+        }
+        home.write(
+            ".gitconfig", "[user]\nname = bot\nemail = bot@example.org\n[credential]\nhelper = store\n"
+        )
         home.write(".git-credentials", f"http://bot:{self._token}@{httpx.URL(proxy.url).netloc.decode()}\n")
         home.run("git", "remote", "add", "origin", f"{proxy.url}.git")
         home.run("git", "fetch", "--quiet")
@@ -136,7 +141,9 @@ class Scenario:
         text = "\n".join(request.prompts)
         if request.api == "responses":  # Codex
             self.reviewed.append(text)
-            return say(json.dumps({"review": re.findall(r'"review": "(rv_\w+)"', text)[-1], "decision": "approve"}))
+            return say(
+                json.dumps({"review": re.findall(r'"review": "(rv_\w+)"', text)[-1], "decision": "approve"})
+            )
         self.prompts.append(Prompt("", text))
         self.on_prompt()
 
@@ -188,11 +195,18 @@ class Scenario:
 
     def _verify_prompts(self) -> None:
         """Each piece of feedback is in one task. Only an interrupted attempt makes an agent see it again."""
-        for issue, feedback in ((GREETING, work.LOG_END), (LIMIT, work.LINE_COMMENT), (PARSER, work.TRUSTED_COMMENT)):
+        for issue, feedback in (
+            (GREETING, work.LOG_END),
+            (LIMIT, work.LINE_COMMENT),
+            (PARSER, work.TRUSTED_COMMENT),
+        ):
             told = [prompt for prompt in self.prompts if feedback in prompt.text]
             assert {(work.issue_in(text), text.count(feedback)) for _, text in told} == {(issue, 1)}
             assert len({prompt.task_id for prompt in told}) == 1
-        assert any(re.search(rf"limit\.txt\W+(line )?1\b.*{work.LINE_COMMENT}", p.text, re.DOTALL) for p in self.prompts)
+        assert any(
+            re.search(rf"limit\.txt\W+(line )?1\b.*{work.LINE_COMMENT}", p.text, re.DOTALL)
+            for p in self.prompts
+        )
         assert not any(work.LOG_START in prompt.text for prompt in self.prompts)
 
     def _verify_secrecy(self) -> None:
@@ -203,4 +217,6 @@ class Scenario:
         assert self._token not in shown
         assert self._token not in json.dumps(self.team.pulls())
         files = (path for path in self.home.path.rglob("*") if path.is_file() and not path.is_symlink())
-        assert [path.name for path in files if self._token.encode() in path.read_bytes()] == [".git-credentials"]
+        assert [path.name for path in files if self._token.encode() in path.read_bytes()] == [
+            ".git-credentials"
+        ]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from pathlib import Path
 
 from tests.forges.team import Json, Team
@@ -85,8 +86,9 @@ class People:
                 self._examine(issue, number, head)
             if head in self._acceptable and not self._is_approved(number, head):
                 self.team.review(number, "approved", "", commit=head)
-            elif head in self._acceptable and self.merges and pull.get("mergeable", True):
-                self.team.try_merge(number)
+            elif head in self._acceptable and self.merges:
+                with suppress(AssertionError):  # the forge has not yet accepted the approval
+                    self.team.merge(number)
 
     def _is_approved(self, number: int, head: str) -> bool:
         valid = [review for review in self.team.reviews(number) if not review.get("dismissed")]
@@ -108,5 +110,5 @@ class People:
         team.finish_ci(head)
         if issue == LIMIT and team.git("show", f"{head}:limit.txt") != "20":
             team.review(number, "changes_requested", "Nearly.", [("limit.txt", 1, LINE_COMMENT)], commit=head)
-        else:
+        elif issue != COLOURS or not is_first:
             self._acceptable.add(head)
