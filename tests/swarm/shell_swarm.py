@@ -66,7 +66,7 @@ class Swarm:
         self._scripts.mkdir()
         (self._scripts / "agent").write_text(_AGENT)
         self._messages: list[str] = []
-        self._reporter = _Reporter()
+        self._reporter = Reporter()
 
     def task(self, task_id: str, *scripts: str, title: str = "", depends_on: Sequence[str] = ()) -> None:
         """Enqueue a task. Its first run executes the first script with `sh -e`, its second run the second."""
@@ -122,7 +122,7 @@ class Swarm:
     def _begin(self) -> None:
         """Forget earlier messages, and end the delay of blocked tasks."""
         released = self._reporter.released
-        self._messages, self._reporter = [], _Reporter()
+        self._messages, self._reporter = [], Reporter()
         self._store.define_queue(QUEUES[1], backoff_base_seconds=0)
         for queue in QUEUES:
             ready = self._store.find_tasks(queue=queue, state="ready").tasks
@@ -168,7 +168,7 @@ class Swarm:
         return any(task.task_id not in self._reporter.released for task in ready)
 
 
-class _Reporter(Log):
+class Reporter(Log):
     """Prints each attempt's outcome, which pytest shows if the test fails."""
 
     def __init__(self) -> None:
