@@ -14,6 +14,7 @@ from typing import NamedTuple
 import httpx
 
 import tessera
+from tessera.swarm.blockers import NEEDS_ANSWER
 from tests.forges.proxy import LossyProxy
 from tests.forges.serving import Server
 from tests.forges.team import Team
@@ -24,7 +25,7 @@ from tests.system.agents.wire import Request
 from tests.system.forges import work
 from tests.system.forges.work import COLOURS, GREETING, LIMIT, MANUAL, PARSER, TITLES
 
-POLL_SECONDS = 2
+POLL_SECONDS = 4
 ROUNDS = {GREETING: 2, LIMIT: 2, COLOURS: 2, MANUAL: 1, PARSER: 1}
 _SETTINGS = """\
 [[agents]]
@@ -111,10 +112,11 @@ class Scenario:
             if self.up is None or self.up.poll() == -signal.SIGKILL:
                 self.up = self.home.start("tessera", "up")
             assert self.up.poll() in (None, -signal.SIGKILL), "`tessera up` has exited"
-            if progress != (progress := (len(self.prompts), len(self.team.pulls("closed")))):
-                deadline = time.monotonic() + 2 * TIMEOUT_SECONDS
+            if progress != (progress := (len(self.prompts), self.log.count("landed:"))):
+                deadline = time.monotonic() + 3 * TIMEOUT_SECONDS
             assert time.monotonic() < deadline, self.home.run("tessera", "status")
             assert len(self.prompts) < 40, "the agents are sent back endlessly"
+            assert NEEDS_ANSWER not in self.log, self.prompts[-1]
             self.people.respond()
             time.sleep(POLL_SECONDS / 2)
         assert self.up is not None

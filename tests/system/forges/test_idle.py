@@ -11,10 +11,11 @@ from unittest import mock
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
+from tessera.core.timestamps import instant_us
 from tessera.swarm import config
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.issues.source import IssueSource
-from tessera.swarm.landing import lander
+from tessera.swarm.landing import lander, turns
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workers import agent_worker
@@ -57,6 +58,7 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
     messages: list[str] = []
     with (
         mock.patch.dict(os.environ, project.env, clear=True),
+        mock.patch.object(turns, "POLL_SECONDS", 0.02),  # between two claims of a lander
         tessera.open(project.env["TESSERA_STORE"], runtime=store_clock) as store,
         closing(open_forge(settings, team.env, clock)) as forge,
         agent_worker(agents_spec, store, {}, messages.append, Reporter(), breaker=None) as author,
@@ -65,8 +67,9 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
         pollers = [kind(forge, store, spec, messages.append, clock) for kind in (Watcher, IssueSource)]
 
         def run_due(worker: Worker, queue: str) -> None:
-            while any(not task.not_before for task in store.tasks(queue, "ready").tasks):
-                worker.run_once()
+            for task in store.tasks(queue, "ready").tasks:
+                if not task.not_before or instant_us(task.not_before) <= clock.now_us():
+                    worker.run_once()
 
         def run_for(seconds: float) -> None:
             for _ in range(round(seconds / settings.poll_seconds)):

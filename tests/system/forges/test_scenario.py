@@ -37,6 +37,7 @@ def test_kills_and_lost_responses(make_scenario: MakeScenario, kind: str, seed: 
     scenario.verify()
     assert len(faults.killed) == 5
     assert len(scenario.proxy.dropped) >= 4
+    assert "cannot lock ref" not in scenario.log  # a push whose response is lost has still succeeded
 
 
 @long_only

@@ -90,7 +90,7 @@ class Remote:
         with _pushing():
             if not hooks:
                 self._push_lfs_files(commit)
-            self._git.run(*_PUSH, *force, "--", self.name, refspec, hooks=hooks, timeout=NETWORK_SECONDS)
+            self._push(*force, "--", self.name, refspec, hooks=hooks)
         with locked(self._clone.state / "fetch.lock"):
             self._git.succeeds("update-ref", "--create-reflog", self._fetched_ref(branch), commit)
 
@@ -100,7 +100,7 @@ class Remote:
         Raise `PushRejected` if the push is rejected, and `GitError` if the remote is unreachable.
         """
         with _pushing():
-            self._git.run(*_PUSH, "--", self.name, f"{ref}:{HEADS}{branch}", timeout=NETWORK_SECONDS)
+            self._push("--", self.name, f"{ref}:{HEADS}{branch}")
 
     def skips_hook(self) -> bool:
         """Return True if `push` does not run a `pre-push` hook that does more than upload Git LFS files."""
@@ -137,7 +137,7 @@ class Remote:
         """Make a finished commit of the user's repository available to other machines."""
         with _hiding_credentials():
             self._push_lfs_files(commit)
-            self._git.run(*_PUSH, "--", self.name, f"{commit}:{WORK_REFS}{commit}", timeout=NETWORK_SECONDS)
+            self._push("--", self.name, f"{commit}:{WORK_REFS}{commit}")
 
     def fetch_work(self, commit: str) -> bool:
         """Fetch a commit that another machine has pushed. Return False if that fails."""
@@ -157,6 +157,18 @@ class Remote:
         self._git.succeeds(*_PUSH, lease, "--", self.name, f":{HEADS}{branch}", timeout=NETWORK_SECONDS)
         with locked(self._clone.state / "fetch.lock"):
             self._git.succeeds("update-ref", "-d", self._fetched_ref(branch))
+
+    def _push(self, *arguments: str, hooks: bool = False) -> None:
+        """Run `git push`, and again if the ref has moved meanwhile, because this push may have moved it.
+
+        Over HTTP, git repeats a request whose response was lost, and the remote then rejects the repetition.
+        """
+        try:
+            self._git.run(*_PUSH, *arguments, hooks=hooks, timeout=NETWORK_SECONDS)
+        except GitError as error:
+            if "cannot lock ref" not in str(error):
+                raise
+            self._git.run(*_PUSH, *arguments, hooks=hooks, timeout=NETWORK_SECONDS)
 
     def _push_lfs_files(self, commit: str) -> None:
         """Upload a commit's Git LFS files, as the `pre-push` hook would."""
