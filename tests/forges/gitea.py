@@ -71,7 +71,7 @@ def running() -> Iterator[Gitea]:
         (work / "custom/conf/app.ini").write_text(_SETTINGS.format(user=user, port=port))
         command = [*ordinary_user.prefix(work), str(PROGRAM), "web"]
         env = {"PATH": os.environ["PATH"], "HOME": name, "USER": user, "GITEA_WORK_DIR": name}
-        env |= {"GOGC": "off", "GOMEMLIMIT": "400MiB"}  # each push starts Gitea three times, as git hooks
+        env |= {"GOGC": "off", "GOMEMLIMIT": "400MiB", "GOMAXPROCS": "1"}  # saves CPU time, mostly in hooks
         with open(work / "log", "wb") as log:
             server = subprocess.Popen(command, cwd=work, env=env, stdout=log, stderr=log, process_group=0)
         try:

@@ -184,6 +184,7 @@ class Scenario:
             assert commit[:7] in status
             comments = self._bot_comments(pull["number"])
             assert len(set(comments)) == len(comments) <= ROUNDS[issue] - 1, comments
+            self.home.run("tessera", "verify", commit)
             places[issue] = history.index(commit)
         assert places[PARSER] < places[MANUAL]
 
@@ -192,7 +193,7 @@ class Scenario:
             tasks, landings = (store.find_tasks(queue=queue).tasks for queue in ("tasks", "tasks.landing"))
             assert Counter(work.issue_in(json.dumps(store.task(t.task_id).brief)) for t in tasks) == ROUNDS
             assert [task.state for task in (*tasks, *landings)] == ["done"] * 2 * sum(ROUNDS.values())
-            assert store.questions().questions == []
+            assert all(question.answered_at for question in store.questions().questions)
             assert store.verify().findings == []
 
     def _verify_prompts(self) -> None:

@@ -58,7 +58,7 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
     messages: list[str] = []
     with (
         mock.patch.dict(os.environ, project.env, clear=True),
-        mock.patch.object(turns, "POLL_SECONDS", 0.02),  # between two claims of a lander
+        mock.patch.object(turns.Turns, "may_claim", return_value=0),  # it would wait in real time
         tessera.open(project.env["TESSERA_STORE"], runtime=store_clock) as store,
         closing(open_forge(settings, team.env, clock)) as forge,
         agent_worker(agents_spec, store, {}, messages.append, Reporter(), breaker=None) as author,

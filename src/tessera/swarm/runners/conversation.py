@@ -143,7 +143,8 @@ class Conversation:
         self._directory = self._transcript.directory = str(directory)
         given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
         options = {name: value for name, value in given.items() if value is not None}
-        meta: dict[str, Any] = {"claudeCode": {"options": options}} if options else {}
+        # A suggestion for the next prompt would send the whole conversation to the model once more.
+        meta: dict[str, Any] = {"claudeCode": {"options": {**options, "promptSuggestions": False}}}
         servers: list[Any] = []
         if tools:
             servers.append(McpServerStdio(name=TOOL_SERVER, command=tools[0], args=list(tools[1:]), env=[]))
