@@ -41,6 +41,7 @@ SLOW := $(addprefix tests/,system/sizes/test_sizes.py system/chaos/test_storm.py
 	system/cases/test_wake_terminals.py system/repository/test_conformance_tools.py \
 	$(addprefix upkeep/,test_deaths.py test_export_round_trip.py test_moving.py test_year.py) \
 	service/openapi/test_schemathesis.py service/test_lifecycle.py storage/test_postgres_standby.py \
+	$(addprefix system/forges/,test_faults_on_gitea.py test_idle.py) \
 	lite/test_crash.py lite/test_verifiers.py wake/test_crash.py)
 # The tests that `make quick` runs.
 QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover transcripts records files recall triage \
@@ -78,7 +79,7 @@ test-packages: test-tools
 	$(IN_MEMORY) $(BIN)/python -m pytest tests -p no:schemathesis --numprocesses $(TEST_PROCESSES) --dist loadfile --no-loadscope-reorder \
 		-o tmp_path_retention_policy=failed $(addprefix --ignore ,$(CHECKED) $(SLOW))
 
-test-slow: .venv/dev system-programs agent-programs cloudflare  ## the slow tests that `make test` leaves out
+test-slow: .venv/dev system-programs agent-programs cloudflare forges  ## the slow tests that `make test` leaves out
 	$(IN_MEMORY) $(BIN)/python -m pytest $(SLOW) --numprocesses $(TEST_PROCESSES) --dist loadfile
 
 # These need only Python, so they run while the other tools download.
@@ -187,7 +188,7 @@ bench-peers: .venv/bench .venv/peers/installed postgres  ## compare Tessera with
 bench-postgres: .venv/dev .venv/bench  ## compare Tessera with other queues on PostgreSQL
 	$(BIN)/python -m benchmarks.postgres
 
-soak: .venv/dev  ## run the long race, crash and power-cut tests, and a simulated year
+soak: .venv/dev agent-programs forges  ## run the long race, crash and power-cut tests, and a simulated year
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/system/model tests/system/sizes tests/system/race tests/system/cases tests/system/crash tests/system/powercut tests/messages tests/wake \
 		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm tests/system/forges
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/upkeep/test_year.py --capture=no

@@ -7,6 +7,10 @@ finished. The order of tests within a file is unchanged.
 from __future__ import annotations
 
 LONG_ONES = (
+    "system/forges/test_faults_on_gitea.py",
+    "system/forges/test_scenario.py",
+    "system/forges/test_faults_on_github.py",
+    "system/forges/test_idle.py",
     "system/sizes/test_sizes.py",
     "system/crash/test_crash.py",
     "system/cloudflare/test_d1.py",

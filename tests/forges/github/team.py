@@ -9,7 +9,7 @@ from tests.forges.team import Team
 
 
 class GitHubTeam(Team):
-    """A team with a server of its own, whose clock, page size and rate limits a test may change."""
+    """A team with a separate server, whose clock, page size and rate limits a test may change."""
 
     kind = "github"
     ci_name = "test"

@@ -7,20 +7,20 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from tests.forges.fixtures import github_team, make_team
+from tests.forges.fixtures import make_team
 from tests.forges.gitea import Gitea, running
 from tests.forges.proxy import LossyProxy
 from tests.forges.team import Team
-from tests.swarm.conftest import project, swarm
+from tests.swarm.conftest import project
 from tests.system.agents.conftest import shared_model
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.forges.work import FILES
 
-pytest.register_assert_rewrite("tests.system.forges.scenario")
+pytest.register_assert_rewrite("tests.system.forges.faults", "tests.system.forges.scenario")
 from tests.system.forges.scenario import Scenario  # noqa: E402
 
-__all__ = ["github_team", "make_team", "project", "shared_model", "swarm"]
+__all__ = ["make_team", "project", "shared_model"]
 
 
 @pytest.fixture(scope="module")

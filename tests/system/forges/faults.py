@@ -65,3 +65,13 @@ class Faults:
                 process.kill()
         self.killed += [victim] if found else []
         print(f"killed {victim or 'everything'} after {event}")  # noqa: T201
+
+
+def survive(scenario: Scenario, seed: int) -> None:
+    """Run a scenario with a seed's faults, and assert that nothing is duplicated or lost."""
+    faults = Faults(scenario, seed)
+    scenario.run(strategy=("squash", "merge")[seed % 2])
+    scenario.verify()
+    assert len(faults.killed) == len(_WRITES) + 1
+    assert len(scenario.proxy.dropped) >= 4
+    assert "cannot lock ref" not in scenario.log  # a push whose response is lost has still succeeded

@@ -49,7 +49,7 @@ pull_requests = {{ merge = {merge} }}
 
 
 class Prompt(NamedTuple):
-    """What an author was told at the start of a turn, including earlier turns of its conversation."""
+    """What an author receives at the start of a turn, including earlier turns of its conversation."""
 
     task_id: str
     text: str
@@ -156,6 +156,11 @@ class Scenario:
 
         return script
 
+    @property
+    def turns(self) -> Counter[int]:
+        """The number of an author's turns for each issue."""
+        return Counter(work.issue_in(prompt.text) for prompt in self.prompts)
+
     def verify(self) -> None:
         """Assert that everything has happened, and has happened once."""
         self._verify_forge()
@@ -203,9 +208,9 @@ class Scenario:
             (LIMIT, work.LINE_COMMENT),
             (PARSER, work.TRUSTED_COMMENT),
         ):
-            told = [prompt for prompt in self.prompts if feedback in prompt.text]
-            assert {(work.issue_in(text), text.count(feedback)) for _, text in told} == {(issue, 1)}
-            assert len({prompt.task_id for prompt in told}) == 1
+            matching = [prompt for prompt in self.prompts if feedback in prompt.text]
+            assert {(work.issue_in(text), text.count(feedback)) for _, text in matching} == {(issue, 1)}
+            assert len({prompt.task_id for prompt in matching}) == 1
         assert any(
             re.search(rf"limit\.txt\W+(line )?1\b.*{work.LINE_COMMENT}", p.text, re.DOTALL)
             for p in self.prompts
@@ -223,3 +228,6 @@ class Scenario:
         assert [path.name for path in files if self._token.encode() in path.read_bytes()] == [
             ".git-credentials"
         ]
+
+
+MakeScenario = Callable[[str], Scenario]

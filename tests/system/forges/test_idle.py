@@ -33,7 +33,7 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
     """The hour begins right after the last activity, when Tessera reads the most. Settings are the defaults.
 
     Each pull request has passed CI and waits for a review, and its issue has a status comment. The count
-    includes the landings that wake by themselves.
+    includes the landings whose delay ends.
     """
     team, real, skipped_us = make_team("github", protected=False), real_runtime(), 0
     server = team.server

@@ -51,7 +51,7 @@ def issue_in(prompts: str) -> int:
 
 
 def command_for(prompts: str, home: Path) -> str:
-    """Return the agent's shell command. It only fixes a problem that it has been told about."""
+    """Return the agent's shell command. It only fixes a problem that its prompts describe."""
     command = {
         GREETING: f"echo {'hello' if LOG_END in prompts else 'helo'} > greeting.txt",
         LIMIT: f"echo {20 if LINE_COMMENT in prompts else 10} > limit.txt",

@@ -1,0 +1,13 @@
+"""`kill -9` and lost responses on a real Gitea. `make soak` runs ten seeds."""
+
+from __future__ import annotations
+
+from tests.swarm.shell_swarm import cases
+from tests.system.forges import faults
+from tests.system.forges.scenario import MakeScenario
+
+
+@cases("seed", *range(10))
+def test_kills_and_lost_responses(make_scenario: MakeScenario, seed: int) -> None:
+    """No pull request, comment, task or merge is duplicated or lost."""
+    faults.survive(make_scenario("gitea"), seed)
