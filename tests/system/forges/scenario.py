@@ -109,9 +109,8 @@ class Scenario:
         self.people.merges = not merge
         progress, deadline = None, 0.0
         while not self._is_done():
-            if self.up is None or self.up.poll() == -signal.SIGKILL:
+            if self.up is None or self._was_interrupted(self.up):
                 self.up = self.home.start("tessera", "up")
-            assert self.up.poll() in (None, -signal.SIGKILL), "`tessera up` has exited"
             if progress != (progress := (len(self.prompts), self.log.count("landed:"))):
                 deadline = time.monotonic() + 3 * TIMEOUT_SECONDS
             assert time.monotonic() < deadline, self.home.run("tessera", "status")
@@ -122,6 +121,13 @@ class Scenario:
         assert self.up is not None
         self.up.terminate()
         self.up.wait(TIMEOUT_SECONDS)
+
+    def _was_interrupted(self, up: subprocess.Popen[bytes]) -> bool:
+        """Return True if `up` has exited. It may only be killed, or refuse to start if its fetch is lost."""
+        if up.poll() not in (None, -signal.SIGKILL):
+            assert self.proxy.dropped
+            assert "cannot fetch main from origin" in self.log.rpartition("fetching main from origin")[2]
+        return up.returncode is not None
 
     def _is_done(self) -> bool:
         numbers = (MANUAL, *TITLES)  # the first is likely to be the last
