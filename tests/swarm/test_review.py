@@ -142,6 +142,24 @@ def test_a_verdict_is_paid_for_once_and_counts_in_the_budget(project: Project, s
     assert files(project) == {"one.txt"}
 
 
+def test_requiring_a_person_also_applies_to_a_branch_that_the_agent_has_approved(
+    project: Project, swarm: Swarm, cli: InProcess, tmp_path: Path
+) -> None:
+    reviewer = Reviewer(swarm, tmp_path, APPROVE)
+    finish(project, {"one": {"one.txt": "text"}})
+    (obstacle := project.path / "one.txt").write_text("mine")
+    assert "cannot land yet: Do one" in swarm.land()
+    obstacle.unlink()
+    swarm.sections["review"]["person"] = True
+
+    assert "needs review: Do one" in swarm.land()
+
+    assert (files(project), review_of(project, "one").approvers) == (set(), ())
+    cli.run("review", "approve", "one")
+    assert "landed: Do one" in swarm.land()
+    assert (len(predicates(project)[0]["approvals"]), len(reviewer.prompts)) == (2, 1)
+
+
 def test_an_agent_that_cannot_decide_makes_the_landing_wait_or_ask(
     project: Project, swarm: Swarm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -155,8 +155,9 @@ class ReviewStage:
         return _saved(candidate) or review
 
     def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
-        if review.approvers:
+        if review.approvers and (review.was_asked or not self._settings.person):
             return None
+        review = replace(review, approvers=())  # the agent's approval was enough under earlier settings
         verdict, rounds = review.verdict, candidate.causes.count(Cause.REVIEWER)
         approvers = [f"{review.reviewer}, reviewer agent"] if verdict and verdict.decision == APPROVE else []
         if verdict and not approvers and not review.was_asked:
