@@ -106,6 +106,31 @@ def test_known_secrets(tmp_path: Path) -> None:
     }
 
 
+def test_ordinary_settings_and_names_stay_in_summaries(tmp_path: Path) -> None:
+    """An agent's answer becomes the commit message, so it must keep the project's own words."""
+    settings = {
+        "APP": "acme-shop",
+        "APP_NAME": "Acme Shop",
+        "STAGE": "Production",
+        "AWS_REGION": "us-east-1",
+        "MODEL": "large-4o-20250929",
+        "MAIL_FROM": "noreply@shop.example.com",
+        "DJANGO_SETTINGS_MODULE": "shop.settings.development",
+        "SESSION_COOKIE_DOMAIN": "localhost",
+        "AUTH_PROVIDER": "github",
+    }
+    secrets = {
+        "HOOK": f"https://chat.example.com/{BODY[:12]}",
+        "DB": "x://app:plain-words@db",
+        "ID": "0a" * 8,
+    }
+    (tmp_path / ".env").write_text("".join(f"{name}={text}\n" for name, text in (settings | secrets).items()))
+    found = set(known_secrets.in_env_files(tmp_path, [".env"]))
+    assert found == {secrets["HOOK"], "plain-words", secrets["ID"]}
+    summary = " ".join(["Rename global-error-handler-middleware for", *settings.values()])
+    assert Redactor(found).redact(summary) == summary
+
+
 class FlakyStore:
     """Stores appends like the real store, but fails with the given errors after it has done so."""
 

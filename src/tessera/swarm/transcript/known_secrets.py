@@ -22,15 +22,18 @@ _SECRET_NAME: Final = re.compile(
     r"TOKEN(?!S|IZER)|SECRET|PASSW|PASSPHRASE|CREDENTIAL|APIKEY|WEBHOOK|_PWD"
     r"|(^|_)(KEY|PASS|PAT|AUTH|AUTHORIZATION|COOKIE|SALT|JWT)(_|$)"
 )
-_OTHER_NAME: Final = re.compile(r"GIT_CONFIG_KEY_\d+|.*_(FILE|PATH|DIR|SOCK|TYPE|METHOD|MODE|ENV|NAME)")
+_OTHER_NAME: Final = re.compile(
+    r"GIT_CONFIG_KEY_\d+|.*_(FILE|PATH|DIR|SOCK|TYPE|METHOD|MODE|ENV|NAME)"
+    r"|.*_(PROVIDER|BACKEND|DOMAIN|HOST|ISSUER|AUDIENCE|ALGORITHM)"
+)
 _OAUTH_NAMES: Final = ("access", "refresh")
 _PLACEHOLDER: Final = re.compile(
     r"password|secret|changeme|example|postgres|testing|default|(en|dis)abled|required|optional|\d{1,7}", re.I
 )
-# Settings such as `development`, a local address or a path
-_ORDINARY: Final = re.compile(
-    r"[a-z]{1,15}|[\d.:]{1,21}|(\w+://)?(localhost|127\.0\.0\.1)(:\d+)?[\w/]{0,20}|\.\.?/.*"
-)
+# A number, a local address or a relative path
+_ORDINARY: Final = re.compile(r"[\d.:]{1,21}|(\w+://)?(localhost|127\.0\.0\.1)(:\d+)?[\w/]{0,20}|\.\.?/.*")
+_WORD: Final = re.compile(r"[a-z]{1,15}|([A-Z][a-z]{2,14}){1,3}|[A-Z]{1,5}|\d{1,8}|[a-z\d]{1,3}")
+_BETWEEN_WORDS: Final = re.compile(r"[-_.,:/@]+")
 _URL_PASSWORD: Final = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
 _ENV_FILE: Final = re.compile(r"\.env(rc|\..+)?|.+\.env|\.dev\.vars")
 _SAMPLE_FILE: Final = re.compile(r"example|sample|template|\.dist|defaults")
@@ -77,7 +80,7 @@ def in_env_files(root: Path, names: Iterable[str]) -> Iterator[str]:
         for variable, double, single, bare in _ASSIGNMENT.findall(text):
             value = double.replace("\\n", "\n").replace('\\"', '"') or single or bare.split(" #")[0].strip()
             yield from in_variables({variable: value})
-            if len(value) >= ENV_VALUE_CHARS_MIN and not (_ORDINARY.fullmatch(value) or _is_path(value)):
+            if len(value) >= ENV_VALUE_CHARS_MIN and not _is_ordinary(variable, value):
                 yield value
 
 
@@ -92,6 +95,14 @@ def _in_settings(settings: Mapping[str, object]) -> Iterator[str]:
 def _is_secret_name(name: str) -> bool:
     words = re.sub(r"(?<=[a-z])(?=[A-Z])|[-.]", "_", name).upper()
     return _SECRET_NAME.search(words) is not None and not _OTHER_NAME.fullmatch(words)
+
+
+def _is_ordinary(name: str, value: str) -> bool:
+    """Return True for a setting such as `us-east-1`, whose removal would damage commit messages."""
+    if name.upper().endswith(("NAME", "TITLE")):  # elsewhere, words with spaces may be a passphrase
+        value = value.replace(" ", "-")
+    words = filter(None, _BETWEEN_WORDS.split(value))
+    return all(map(_WORD.fullmatch, words)) or bool(_ORDINARY.fullmatch(value)) or _is_path(value)
 
 
 def _is_path(value: str) -> bool:

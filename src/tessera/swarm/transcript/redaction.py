@@ -18,7 +18,8 @@ _KEY_BEGIN: Final = r"-----BEGIN [A-Z ]{0,30}PRIVATE KEY(?: BLOCK)?-----"
 _KEY_END: Final = r"-----END [A-Z ]{0,30}PRIVATE KEY(?: BLOCK)?-----"
 _TOKENS: Final = (
     r"tessera_(?=[\w-]{0,42}[A-Z])[\w-]{43}",
-    r"gh[pousr]_[A-Za-z0-9]{30,}|github_pat_\w{40,}|gl[a-z]{2,4}-[\w-]{20,}",
+    r"gh[pousr]_[A-Za-z0-9]{30,}|github_pat_\w{40,}",
+    r"gl(?:pat|oas|dt|rtr?|cbt|ptt|ft|imt|agent|soat|ffct|wt)-[\w-]{20,}",
     r"sk-(?=[\w-]{0,60}[A-Z0-9])[\w-]{20,}|[rs]k_(?:live|test)_\w{16,}|whsec_\w{24,}",
     r"(?:AKIA|ASIA)[A-Z0-9]{16}\b|AIza[\w-]{35}|ya29\.[\w.-]{30,}|1//0[\w-]{40,}",
     r"xox[a-z]-[\w-]{20,}|xapp-[\w-]{20,}|SG\.[\w-]{22}\.[\w-]{43}",
