@@ -19,6 +19,8 @@ def test_a_period_that_removes_data_needs_confirmation(cli, store, enqueue) -> N
     assert store.retention().terms == []
     cli("retention", "set", "tasks", "q", "0", "--yes")
     assert [term.days for term in store.retention().terms] == [0]
+    cli("retention", "set", "transcripts", "q", "90")
+    assert "90 days" in cli("retention", "show").stdout
 
 
 def test_a_proof_leads_to_a_root_that_was_published_earlier(cli, store) -> None:

@@ -95,7 +95,9 @@ def test_retention(harness: StoreHarness) -> None:
         store.append_transcript(task_id, token, 1, output("x", "y"))
         store.park(task_id, token, "why?") if task_id == "parked" else store.cancel(task_id, "enough")
     assert store.retention().terms == []
-    assert store.set_retention("transcripts", "kept", None).days is None
+    assert (forever := store.set_retention("transcripts", "kept", None)).days is None
+    periods = store.retention()
+    assert (periods.terms, periods.transcript_terms) == ([], (forever,))  # earlier clients decode `terms`
 
     harness.world.pass_seconds(29 * DAY_SECONDS)
     assert (store.expired("transcripts", "*", 1).number, store.remove_expired()) == (len(old), 0)

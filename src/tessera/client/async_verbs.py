@@ -2649,8 +2649,9 @@ class AsyncVerbs:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            The retention periods, and how many items were removed under each. The receipts of removed tasks
-            are kept in a Merkle tree, and the response includes that tree's signed root hash.
+            The retention periods (`terms` and `transcript_terms`), and how many items were removed under
+            each. The receipts of removed tasks are kept in a Merkle tree, and the response includes that
+            tree's signed root hash.
         """
         return await self._call("retention")
 

@@ -52,13 +52,15 @@ class Retention(Answer, frozen=True):
     """All retention periods, and the state of the Merkle tree that holds the receipts of removed tasks.
 
     `receipts` is the number of leaves in the tree. `public_key` verifies `signed_root`. The key and the root
-    are null until a task has been removed.
+    are null until a task has been removed. The periods for transcripts are in `transcript_terms`, because
+    earlier clients reject them in `terms`.
     """
 
     terms: list[Term]
     receipts: int
     signed_root: str | None
     public_key: str | None
+    transcript_terms: tuple[Term, ...] = ()
 
 
 class Expired(Answer, frozen=True):

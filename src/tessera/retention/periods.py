@@ -65,8 +65,10 @@ def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothin
     removed = _removed_by_period(tx.all("retention_progress"), RetentionPeriods(rows))
     log: ReceiptLog | None = tx.one("receipt_log")
     root, key = (None, None) if log is None else receipt_log.root_of(tx, log)
+    terms = [_to_model(row, removed.get((row.what, row.name), 0)) for row in rows]
     return Retention(
-        terms=[_to_model(row, removed.get((row.what, row.name), 0)) for row in rows],
+        terms=[term for term in terms if term.what != "transcripts"],
+        transcript_terms=tuple(term for term in terms if term.what == "transcripts"),
         receipts=0 if log is None else log.size,
         signed_root=root,
         public_key=key,

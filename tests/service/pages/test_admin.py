@@ -418,6 +418,8 @@ def test_a_retention_period_is_previewed_and_set(
     assert queue in ui.get("/admin/retention").text
     ui.send("/admin/retention", "/admin/retention/drop")
     assert queue not in ui.get("/admin/retention").text
+    ui.send(page.replace("tasks", "transcripts"), "/admin/retention/set")
+    assert queue in ui.get("/admin/retention").text
     ui.get("/admin/retention?what=tasks&name=nowhere&days=1", status=404)
     ui_client(service.key(queues=[queue]), "/admin").get("/admin/retention", status=403)
 

@@ -11,7 +11,8 @@ from tessera.core.safe_text import visible
 @view
 def retention(response: models.Retention) -> Renderable:
     """Show a table of retention periods, and the number of receipts kept for removed tasks."""
-    rows = ((period.what, period.name, _days(period.days), period.removed) for period in response.terms)
+    periods = (*response.terms, *response.transcript_terms)
+    rows = ((period.what, period.name, _days(period.days), period.removed) for period in periods)
     table = text_layout.table(
         "what, name, kept for, removed",
         rows,
