@@ -75,6 +75,9 @@ def _use_issues(team: Team, forge: Forge) -> int:
     forge.close_issue(first)
     assert not forge.issue(first).is_open
     assert forge.blocked_by(second) == [IssueLink(team.repository, first, False)]
+    assert forge.reopened_at(first) is None
+    team.reopen(first)
+    assert forge.reopened_at(first)
     return first
 
 

@@ -25,6 +25,7 @@ _ASSOCIATIONS = {"admin": "OWNER", "write": "COLLABORATOR", "read": "NONE"}
 # Method names that differ from the `operationId`, which would be unwieldy.
 _ALIASES = {
     "actions/download-job-logs-for-workflow-run": "job_log",
+    "actions/list-workflow-runs-for-repo": "workflow_runs",
     "repos/create-for-authenticated-user": "repos_create",
     "repos/get-collaborator-permission-level": "repos_get_permission",
     "repos/get-combined-status-for-ref": "repos_get_status",
@@ -47,6 +48,7 @@ class Item:
 
     fields: Json  # those that both kinds have
     blocked_by: list[Item] = field(default_factory=list)
+    events: list[Json] = field(default_factory=list)
     branch: str = ""
     base: str = ""
     head: str = ""
@@ -75,6 +77,7 @@ class Repository:
         self.comments: dict[int, tuple[Item, Json]] = {}
         self.statuses: dict[str, dict[str, Json]] = {}  # by commit and name
         self.check_runs: list[Json] = []
+        self.suites: dict[tuple[str, int, str, int], int] = {}  # ids by commit, workflow, event and trigger
         self.logs: dict[int, str] = {}
         self._clock, self._ids, self._user = clock, count(5_000_000_000), ""
         self._pushed_at = self._now()
@@ -113,6 +116,8 @@ class Repository:
     def _change(self, item: Item, **fields: Any) -> None:
         if fields.get("state", item.fields["state"]) != item.fields["state"]:
             fields["closed_at"] = self._now() if fields["state"] == "closed" else None
+            event = "closed" if fields["closed_at"] else "reopened"
+            item.events.append(dict(id=next(self._ids), event=event, created_at=self._now()))
         item.fields |= {**fields, "updated_at": self._now()}
 
     def _needs_write(self, unless_author_of: Json | None = None) -> None:
@@ -241,6 +246,9 @@ class Repository:
     def issues_list_dependencies_blocked_by(self, item: Item) -> list[Json]:
         return [self.issues_get(blocker) for blocker in item.blocked_by]
 
+    def issues_list_events(self, item: Item) -> list[Json]:
+        return item.events
+
     def issues_list_comments(self, item: Item, since: str = "") -> list[Json]:
         return [
             one for parent, one in self.comments.values() if parent is item and one["updated_at"] >= since
@@ -311,7 +319,8 @@ class Repository:
         mergeable, state = None, "unknown"
         if item.is_open and ends in item.test_merges:
             mergeable = item.test_merges[ends] is not None
-            state = "dirty" if not mergeable else "blocked" if self._unmet_rule(item) else "clean"
+            state = "blocked" if self._unmet_rule(item) else "clean"
+            state = "dirty" if not mergeable else "behind" if self._is_behind(item) else state
         fields = self._pull(item) | dict(mergeable=mergeable, mergeable_state=state, merged=bool(item.merge))
         if item.is_open and ends not in item.test_merges:
             item.test_merges[ends] = self.storage.merged(*ends, "merge", "Test the merge")
@@ -350,6 +359,12 @@ class Repository:
         self._change(item)
         return review
 
+    def _is_behind(self, item: Item) -> bool:
+        is_strict = item.base == "main" and (self.protection.get("required_status_checks") or {}).get(
+            "strict"
+        )
+        return bool(is_strict) and not self.storage.contains(item.head, self.branches[item.base])
+
     def _unmet_rule(self, item: Item) -> str | None:
         if item.draft:
             return "Pull Request is still a draft"
@@ -366,9 +381,8 @@ class Repository:
         if checks := rules.get("required_status_checks"):
             results = {name: status["state"] for name, status in self.statuses.get(item.head, {}).items()}
             results |= {run["name"]: run["conclusion"] for run in self._runs(item.head)}
-            is_behind = checks["strict"] and not self.storage.contains(item.head, self.branches[item.base])
             for name in checks["contexts"]:
-                if is_behind or results.get(name) not in ("success", "neutral", "skipped"):
+                if self._is_behind(item) or results.get(name) not in ("success", "neutral", "skipped"):
                     return f'Required status check "{name}" is expected.'
         return None
 
@@ -389,7 +403,8 @@ class Repository:
             "allow_merge_commit" if merge_method == "merge" else f"allow_{merge_method}_merge"
         ]:
             raise Refusal(405, f"The merge method {merge_method} is not allowed on this repository.")
-        if rule := self._unmet_rule(item):
+        is_exempt = self.permissions[self._user] == "admin" and not self.protection.get("enforce_admins")
+        if (rule := self._unmet_rule(item)) and (item.draft or not is_exempt):
             raise Refusal(405, rule)
         title = commit_title or f"{item.fields['title']} (#{item.fields['number']})"
         message = f"{title}\n\n{commit_message}"
@@ -460,12 +475,15 @@ class Repository:
             elif "line" in comment:
                 comment["commit_id"] = item.head
 
-    def queue_job(self, commit: str, name: str = "test") -> Json:
-        """Add a job of GitHub Actions, which supersedes any of that name, and return its check run."""
+    def queue_job(
+        self, commit: str, name: str = "test", workflow: int = 1, event: str = "push", trigger: int = 1
+    ) -> Json:
+        """Add a job of GitHub Actions, and return its check run. Each trigger has its own check suite."""
         job = next(self._ids)
+        suite = {"id": self.suites.setdefault((commit, workflow, event, trigger), job)}
         url = f"{self.origin}/{self.full_name}/actions/runs/1/job/{job}"
         run = dict(id=job, name=name, head_sha=commit, status="queued", conclusion=None, html_url=url)
-        self.check_runs.append(run | dict(details_url=url, app={"slug": "github-actions"}))
+        self.check_runs.append(run | dict(details_url=url, app={"slug": "github-actions"}, check_suite=suite))
         return self.check_runs[-1]
 
     def finish_job(self, run: Json, conclusion: str, log: str) -> None:
@@ -477,7 +495,17 @@ class Repository:
         run.update(status="completed", conclusion=conclusion, completed_at=self._now())
 
     def _runs(self, commit: str) -> list[Json]:
-        return list({run["name"]: run for run in self.check_runs if run["head_sha"] == commit}.values())
+        """Return the latest check run of each name in each suite."""
+        runs = (run for run in self.check_runs if run["head_sha"] == commit)
+        return list({(run["check_suite"]["id"], run["name"]): run for run in runs}.values())
+
+    def workflow_runs(self, head_sha: str) -> Json:
+        runs = [
+            dict(id=suite, check_suite_id=suite, workflow_id=workflow, event=event)
+            for (commit, workflow, event, _), suite in self.suites.items()
+            if commit == head_sha
+        ]
+        return dict(total_count=len(runs), workflow_runs=runs)
 
     def checks_list_for_ref(self, ref: str, filter: str = "latest") -> Json:
         assert filter == "latest"

@@ -25,7 +25,9 @@ class GitHubTeam(Team):
     def add_dependency(self, number: int, *, blocked_by: int) -> None:
         self.call("POST", f"issues/{number}/dependencies/blocked_by", issue_id=self.issue(blocked_by)["id"])
 
-    def protect(self, *, ci: bool = True, approvals: int = 1, up_to_date: bool = False) -> None:
+    def protect(
+        self, *, ci: bool = True, approvals: int = 1, up_to_date: bool = False, admins: bool = True
+    ) -> None:
         self.call(
             "PUT",
             "branches/main/protection",
@@ -33,7 +35,7 @@ class GitHubTeam(Team):
             required_pull_request_reviews=dict(
                 required_approving_review_count=approvals, dismiss_stale_reviews=True
             ),
-            enforce_admins=False,
+            enforce_admins=admins,
             restrictions=None,
         )
 

@@ -104,6 +104,19 @@ class Issue(Authored, kw_only=True):
         )
 
 
+class Event(Item, kw_only=True):
+    """An entry in an issue's history."""
+
+    created_at: str
+    event: str = ""  # GitHub
+    type: str = ""  # Gitea
+
+    @property
+    def is_reopening(self) -> bool:
+        """True if the issue was reopened."""
+        return self.event == "reopened" or self.type == "reopen"
+
+
 class Comment(Authored, kw_only=True):
     """A comment in a conversation or on a line."""
 
@@ -205,6 +218,7 @@ class PullRequest(Authored, kw_only=True):
             updated_at=self.updated_at,
             is_draft=bool(self.draft),
             merge_commit=self.merge_commit_sha if self.merged_at else None,
+            merged_at=self.merged_at,
             merged_by=self.merged_by.login if self.merged_by else None,
         )
 

@@ -15,9 +15,8 @@ from tessera.swarm.forges import documents
 from tessera.swarm.forges.client import Missing, Rejected
 from tessera.swarm.forges.gitea_access import Access
 from tessera.swarm.forges.model import Check, Comment, MergeRefused, PullRequest, Review
-from tessera.swarm.forges.rest import RestForge, first_match, latest_statuses
+from tessera.swarm.forges.rest import MERGE_WAITS_SECONDS, RestForge, first_match, latest_statuses
 
-MERGE_WAITS_SECONDS: Final = (0.25, 0.5, 1.0, 2.0)  # for Gitea's background check for conflicts
 _OPEN_ISSUES: Final = {"state": "open", "type": "issues"}
 _JOB_PAGE: Final = re.compile(r"/actions/runs/(\d+)/jobs/\d+$")
 
@@ -33,6 +32,7 @@ class Gitea(RestForge):
 
     _ISSUE_FILTER = _OPEN_ISSUES
     _DEPENDENCIES = "dependencies"
+    _EVENTS = "timeline"
 
     def close_issue(self, number: int) -> None:
         """Close an issue."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from contextlib import suppress
 from typing import Final
 from urllib.parse import quote
 
@@ -13,7 +14,7 @@ from tessera.swarm.config import Strategy
 from tessera.swarm.forges import documents
 from tessera.swarm.forges.client import Rejected
 from tessera.swarm.forges.model import Check, Comment, ForgeNotFound, MergeRefused, PullRequest, Review
-from tessera.swarm.forges.rest import RestForge, first_match, latest_statuses
+from tessera.swarm.forges.rest import MERGE_WAITS_SECONDS, RestForge, first_match, latest_statuses
 
 # If a branch must be up to date and is not, GitHub reports its required checks as missing.
 _BEHIND: Final = re.compile(r"required status check.* expected|out of date|not up to date", re.IGNORECASE)
@@ -36,6 +37,7 @@ class _CheckRun(documents.Item, kw_only=True):
     html_url: str | None = None
     output: _Output | None = None
     app: _App | None = None
+    check_suite: documents.Item | None = None
 
     def converted(self) -> Check:
         is_pending = self.status != "completed" or self.conclusion in ("action_required", "stale")
@@ -50,11 +52,23 @@ class _CheckRun(documents.Item, kw_only=True):
         )
 
 
+class _WorkflowRun(documents.Item, kw_only=True):
+    workflow_id: int
+    event: str
+    check_suite_id: int | None = None
+
+
+class _Mergeability(Struct):
+    state: str
+    mergeable_state: str
+
+
 class GitHub(RestForge):
     """A repository on GitHub."""
 
     _ISSUE_FILTER = _OPEN_ISSUES
     _DEPENDENCIES = "dependencies/blocked_by"
+    _EVENTS = "events"
 
     def close_issue(self, number: int) -> None:
         """Close an issue as completed."""
@@ -72,9 +86,9 @@ class GitHub(RestForge):
         """Return a commit's check runs and statuses."""
         path = f"{self._path}/commits/{commit}"
         runs = self._client.items(f"{path}/check-runs", _CheckRun, key="check_runs")
-        latest = {run.name: run for run in sorted(runs, key=lambda run: run.id)}
+        latest = self._without_superseded(commit, sorted(runs, key=lambda run: run.id))
         statuses = self._client.items(f"{path}/status", documents.Status, key="statuses")
-        return [run.converted() for run in latest.values()] + latest_statuses(statuses)
+        return [run.converted() for run in latest] + latest_statuses(statuses)
 
     def reviews(self, number: int) -> list[Review]:
         """Return a pull request's reviews with their line comments."""
@@ -88,6 +102,7 @@ class GitHub(RestForge):
 
     def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
         """Merge a pull request if its branch is still at `head`."""
+        self._require_mergeable(number)
         title, _, body = message.partition("\n")
         document = {
             "sha": head,
@@ -102,6 +117,34 @@ class GitHub(RestForge):
                 is_behind = bool(_BEHIND.search(error.reason))
                 raise MergeRefused(error.reason or str(error), is_behind=is_behind) from None
             raise
+
+    def _require_mergeable(self, number: int) -> None:
+        """Apply the branch's rules, which the request to merge silently skips for an administrator."""
+        for seconds in (*MERGE_WAITS_SECONDS, 0):
+            found = self._client.get(f"{self._path}/pulls/{number}", _Mergeability)
+            if found.state != "open" or found.mergeable_state != "unknown":
+                break
+            self._runtime.sleep(seconds)
+        if (state := found.mergeable_state) not in ("clean", "has_hooks", "unstable"):
+            reason = "the branch's rules are not met" if state == "blocked" else f"its merge state is {state}"
+            raise MergeRefused(reason, is_behind=state == "behind")
+
+    def _without_superseded(self, commit: str, runs: list[_CheckRun]) -> list[_CheckRun]:
+        """Return the latest run of each job, given all in order. Jobs of two workflows may share a name."""
+        newest = {run.name: run for run in runs}
+        runs = [run for run in runs if run.conclusion != "cancelled" or run is newest[run.name]]
+        if all(run.check_suite == newest[run.name].check_suite for run in runs):
+            return list(newest.values())
+        workflows: dict[int | None, object] = {}  # by check suite; each trigger of a workflow has its own
+        with suppress(ForgeNotFound, Rejected):
+            path, query = f"{self._path}/actions/runs", {"head_sha": commit}
+            for each in self._client.items(path, _WorkflowRun, query, key="workflow_runs"):
+                workflows[each.check_suite_id] = each.workflow_id, each.event
+        latest = {}
+        for run in runs:
+            suite = run.check_suite.id if run.check_suite else None
+            latest[workflows.get(suite, suite), run.name] = run
+        return list(latest.values())
 
     def _check_features(self, repository: documents.Repository) -> list[str]:
         if self._settings.pull_requests:

@@ -112,6 +112,7 @@ class PullRequest(Struct, frozen=True):
     updated_at: str
     is_draft: bool = False
     merge_commit: str | None = None  # once it is merged
+    merged_at: str | None = None
     merged_by: str | None = None  # may be missing in a list
 
 
@@ -139,6 +140,9 @@ class Forge(Protocol):
 
     def blocked_by(self, number: int) -> list[IssueLink]:
         """Return the issues on which an issue depends, or none if the forge does not record that."""
+
+    def reopened_at(self, number: int) -> str | None:
+        """Return when an issue was last reopened, or None if it never was."""
 
     def close_issue(self, number: int) -> None:
         """Close an issue as completed."""
@@ -186,7 +190,7 @@ class Forge(Protocol):
         """Return a pull request's reviews, oldest first."""
 
     def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
-        """Merge a pull request if its branch is still at `head`. Raise `MergeRefused` otherwise."""
+        """Merge a pull request if its branch is still at `head` and meets the rules, or raise `MergeRefused`."""
 
     def close(self) -> None:
         """Close the connections."""

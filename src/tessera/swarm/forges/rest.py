@@ -10,6 +10,7 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.timestamps import instant_us
 from tessera.swarm import config
 from tessera.swarm.forges import documents, logs
 from tessera.swarm.forges.client import Client, Query, Rejected
@@ -28,6 +29,7 @@ from tessera.swarm.forges.model import (
 
 TRUST_US: Final = 300 * SECOND_US  # how long it takes for a change of an account's access to be noticed
 LOG_TRIES: Final = 4
+MERGE_WAITS_SECONDS: Final = (0.25, 0.5, 1.0, 2.0)  # for the forge's background check for conflicts
 TITLE_CHARS_MAX: Final = 255
 BODY_CHARS_MAX: Final = 65_000
 
@@ -37,6 +39,7 @@ class RestForge(ABC):
 
     _ISSUE_FILTER: Query
     _DEPENDENCIES: str
+    _EVENTS: str
 
     def __init__(self, client: Client, settings: config.Forge, runtime: Runtime) -> None:
         self.repository = settings.address.repository
@@ -128,6 +131,11 @@ class RestForge(ABC):
             else HIDDEN_ISSUE
             for issue in issues
         ]
+
+    def reopened_at(self, number: int) -> str | None:
+        """Return when an issue was last reopened."""
+        events = self._client.items(f"{self._path}/issues/{number}/{self._EVENTS}", documents.Event)
+        return max((each.created_at for each in events if each.is_reopening), key=instant_us, default=None)
 
     def comments(self, number: int) -> list[Comment]:
         """Return the conversation of an issue or a pull request."""
