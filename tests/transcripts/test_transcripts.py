@@ -97,7 +97,7 @@ def test_retention(harness: StoreHarness) -> None:
     assert store.retention().terms == []
     assert (forever := store.set_retention("transcripts", "kept", None)).days is None
     periods = store.retention()
-    assert (periods.terms, periods.transcript_terms) == ([], (forever,))  # earlier clients decode `terms`
+    assert (periods.terms, periods.transcript_terms) == ([], [forever])  # earlier clients decode `terms`
 
     harness.world.pass_seconds(29 * DAY_SECONDS)
     assert (store.expired("transcripts", "*", 1).number, store.remove_expired()) == (len(old), 0)

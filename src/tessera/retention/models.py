@@ -60,7 +60,7 @@ class Retention(Answer, frozen=True):
     receipts: int
     signed_root: str | None
     public_key: str | None
-    transcript_terms: tuple[Term, ...] = ()
+    transcript_terms: list[Term] = []
 
 
 class Expired(Answer, frozen=True):

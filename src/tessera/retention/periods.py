@@ -68,7 +68,7 @@ def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothin
     terms = [_to_model(row, removed.get((row.what, row.name), 0)) for row in rows]
     return Retention(
         terms=[term for term in terms if term.what != "transcripts"],
-        transcript_terms=tuple(term for term in terms if term.what == "transcripts"),
+        transcript_terms=[term for term in terms if term.what == "transcripts"],
         receipts=0 if log is None else log.size,
         signed_root=root,
         public_key=key,
