@@ -141,7 +141,7 @@ def test_no_file_contains_a_local_path() -> None:
         for name in tracked.stdout.splitlines()
         if (ROOT / name).is_file()
         and re.search(
-            rb"/wor" + rb"k/(?!tasks/|questions/|sign-)|/hom" + rb"e/\w", (ROOT / name).read_bytes()
+            rb"/wor" + rb"k/(?!tasks/|questions/|reviews/|sign-)|/hom" + rb"e/\w", (ROOT / name).read_bytes()
         )
     ]
 

@@ -128,7 +128,7 @@ class ReviewScreen:
     def _comment(self) -> None:
         row = self._row
         assert row.line is not None
-        self._console.print(Text.assemble(*row.parts))
+        click.echo(Text.assemble(*row.parts).plain)
         place = Comment(row.file, row.line, "").place
         if text := _input(f"Comment on {place} (leave empty for none): "):
             self._drafts[row.file, row.line] = Comment(row.file, row.line, text)
