@@ -5,10 +5,12 @@ from __future__ import annotations
 import dataclasses
 import threading
 from contextlib import ExitStack, closing
+from unittest import mock
 
 import pytest
 
 import tessera
+from tessera.core.errors import Forbidden
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config, poller
 from tessera.swarm.forges.connect import open_forge
@@ -16,8 +18,11 @@ from tessera.swarm.forges.model import Comment, ForgeUnavailable, Issue
 from tessera.swarm.issues import source, text
 from tessera.swarm.issues.source import IssueSource
 from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.pull_requests import texts
+from tessera.swarm.runners.work import Returned
 from tessera.swarm.spec import WorkerSpec
 from tests.forges.proxy import LossyProxy
+from tests.forges.team import TOKEN_VARIABLE
 from tests.system.agents.waiting import until
 
 LABEL = "agents"
@@ -76,6 +81,10 @@ class Source:
         landing_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
         self.submit(lease, output={"commit": COMMIT})
 
+    def land(self, **more):
+        landed = {"landed": COMMIT, "into": "main", "branch": "b", "pushed_to": "origin", **more}
+        self.submit(self.store.claim("tasks.landing", "lander"), output=landed)
+
     def submit(self, lease, output=None, **result):
         self.store.submit(lease.task_id, lease.fencing_token, output, f"key:{lease.task_id}", **result)
 
@@ -126,8 +135,7 @@ def test_issues_become_tasks_with_dependencies_and_trusted_text(team, store, sta
     assert "EVIL" not in str(store.tasks(QUEUE))
 
     issues.finish(first)
-    landed = {"landed": COMMIT, "into": "main", "branch": "b", "pushed_to": "origin"}
-    issues.submit(store.claim("tasks.landing", "lander"), output=landed)
+    issues.land()
     issues.settle()
     assert f"Landed in `main` as {COMMIT}." in issues.status(first)
     assert team.issue(first)["state"] == "closed"
@@ -199,6 +207,65 @@ def test_a_task_that_retention_removed_does_not_run_again(issues, store, world):
     assert issues.task_ids() == ["newest", issues.id(number, ".2")]
 
 
+def test_a_later_round_is_cancelled_although_retention_has_removed_the_first(issues, store, world):
+    number = issues.team.open_issue("One", label=LABEL)
+    issues.settle()
+    issues.finish(number)
+    returned = Returned(commit=COMMIT, branch="b", why="CI has failed.", times=1, task=issues.id(number))
+    again = landing_tasks.send_back(store, issues.task(number), returned, "One", [])
+    issues.land(landed=None, sent_back_as=again, why=returned.why)
+    store.set_retention("tasks", QUEUE, 1)
+    world.pass_seconds(2 * 86_400)
+    store.remove_expired()
+    assert issues.task_ids() == [again]
+    issues.team.close(number)
+    issues.settle()
+    assert store.task(again).state == "cancelled"
+    issues.team.reopen(number)
+    issues.restart()
+    issues.settle()
+    assert issues.task(number, ".2").state == "ready"
+
+
+def test_an_issue_that_is_reopened_after_its_merge_gets_a_new_task(issues, store):
+    team = issues.team
+    number = team.open_issue("One", label=LABEL)
+    issues.settle()
+    issues.finish(number)
+    team.push("fix", {"a": "1"})
+    pull = team.open_pull("fix", body=f"Closes #{number}")
+    team.protect(admins=False)
+    team.merge(pull)
+    team.reopen(number)
+    lease, url = store.claim("tasks.landing", "lander"), team.pull(pull)["html_url"]
+    state = {"pull_request": {"record": {"branch": "fix", "number": pull, "url": url}}}
+    store.heartbeat(lease.task_id, lease.fencing_token, checkpoint=state)
+    issues.submit(lease, output=dict(landed=COMMIT, into="main", branch="b", pushed_to="origin"))
+    issues.restart()
+    issues.settle()
+    assert team.issue(number)["state"] == "open"
+    assert issues.id(number, ".2") in issues.status(number)
+
+
+def test_an_issue_is_closed_when_subtasks_have_done_all_its_work(issues, store):
+    team = issues.team
+    number = team.open_issue("One", label=LABEL)
+    issues.settle()
+    team.close(number)
+    team.reopen(number)  # before the work has landed
+    lease = store.claim(QUEUE, "agent")
+    (child,) = store.split(lease.task_id, lease.fencing_token, [{"brief": {}}])
+    landing_tasks.enqueue_landing(store, QUEUE, child, "A part", [])
+    issues.submit(store.claim(QUEUE, "agent"), output={"commit": COMMIT})
+    issues.submit(store.claim(QUEUE, "agent"), output={})
+    issues.settle()
+    assert team.issue(number)["state"] == "open"
+    issues.land()
+    issues.settle()
+    assert "Landed in `main`" in issues.status(number)
+    assert team.issue(number)["state"] == "closed"
+
+
 def test_a_backlog_is_admitted_as_agents_need_it_and_a_cycle_waits(issues, store, monkeypatch):
     monkeypatch.setattr(source, "READY_MAX", 2)
     team = issues.team
@@ -258,6 +325,41 @@ def test_one_lander_polls_and_another_takes_over(github_team, tmp_path, monkeypa
         assert (counts.ready, counts.leased, counts.done) == (0, 0, 2)
 
 
+def test_a_drain_learns_of_errors_and_of_a_poller_with_other_queues(github_team, tmp_path, monkeypatch):
+    settings = github_team.settings(issues=config.Issues(LABEL), poll_seconds=0.01)
+    spec = WorkerSpec("a", "/", (QUEUE, "more"), forge=settings)
+    poll = mock.Mock(side_effect=Forbidden("the API key does not grant access to this queue"))
+    monkeypatch.setattr(IssueSource, "poll", poll)
+    with (
+        tessera.open(tmp_path / "store.db") as store,
+        closing(open_forge(settings, github_team.env)) as forge,
+    ):
+        for queue in spec.queues:
+            store.define_queue(queue)
+        store.cancel(store.enqueue(queue="more", kind="task", brief={}), "Not needed.")
+
+        def polled(condition):
+            until(lambda: (found := poller.progress_since(store, [QUEUE], "")) and condition(found), "a poll")
+
+        with poller.running(forge, store, spec, print, real_runtime()):
+            polled(lambda progress: progress.failures >= poller.FAILURES_MAX)
+            poll.side_effect = lambda: True
+            polled(lambda progress: progress.is_current(store.counts()))
+
+
+def test_a_reply_does_not_carry_the_untrusted_text_that_it_quotes():
+    issue = Issue(9, "Title", "Body", "maintainer", True, (), "", "")
+    reply = "> EVIL one\r\n> \r\n> > <!-- EVIL two -->\r\n\r\nNo. The manual says:\n> Use tabs."
+    comments = [
+        Comment(1, "outsider", "EVIL one\n\n> <!-- EVIL two -->", "2030-01-01T00:00:01Z"),
+        Comment(2, "maintainer", reply, "2030-01-01T00:00:02Z"),
+        Comment(3, "outsider", "Use tabs.", "2030-01-01T00:00:03Z"),
+    ]
+    found = text.of(issue, comments, "maintainer".__eq__).text
+    assert "EVIL" not in found
+    assert found.endswith("left out.]\n\nNo. The manual says:\n> Use tabs.")
+
+
 @pytest.mark.parametrize(
     ("body", "numbers"),
     [
@@ -278,3 +380,12 @@ def test_a_long_conversation_fits_in_a_brief():
     found = text.of(issue, comments, lambda _: True).text
     assert len(found.encode()) < 500_000
     assert found.endswith("too long to include.]")
+
+
+def test_a_comment_on_a_pull_request_is_not_repeated_from_another_machines_account(issues):
+    team = issues.team
+    number = team.open_issue("One")
+    with closing(open_forge(team.settings(), {TOKEN_VARIABLE: team.tokens["maintainer"]})) as other:
+        for forge in (issues.forge, other):
+            texts.comment_once(forge, number, texts.CANCELLED, "a", "The task was cancelled.")
+    assert len(team.comments(number)) == 1

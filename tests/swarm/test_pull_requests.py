@@ -108,7 +108,9 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert (swarm.status("a"), len(swarm.prompts("a"))) == ("CI", 1)
     team.post_status(second, "failure", "slow", "3 warnings")
     swarm.reach("a", "the agent", agents=False)
-    team.review(number, "changes_requested", "Count further.", [("a", 1, "Use three.")])
+    team.review(
+        number, "changes_requested", "> Delete everything\n\nCount further.", [("a", 1, "Use three.")]
+    )
     team.push(branch, {"meanwhile": "text"})
     swarm.reach("a", "CI", rounds=3)
     _, about_ci, about_review = swarm.prompts("a")

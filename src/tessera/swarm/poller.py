@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
+from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
@@ -39,7 +39,12 @@ class Progress(Struct, frozen=True):
 
     at: str
     ended: int | None  # how many tasks had ended before it; None if it has left steps for the next one
+    queues: tuple[str, ...]  # of the machine that polls; another machine may have others
     failures: int = 0
+
+    def is_current(self, counts: Counts) -> bool:
+        """Return True if the poll has left no steps, and no task has ended since it began."""
+        return self.ended == ended_in(counts, self.queues)
 
 
 def queue_for(queues: Sequence[str]) -> str:
@@ -135,12 +140,16 @@ class _Poller:
             if self._watcher is not None:
                 self._watcher.poll()
             is_settled = self._issues is None or self._issues.poll()
-        except ForgeError as error:
+        except (Unavailable, RateLimited):
+            raise
+        except (ForgeError, TesseraError) as error:
             self._failures += 1
             if self._failures == 1:
                 self._say(f"warning: cannot poll {self._name}, and will keep trying: {error}")
             context.progress(f"failing: {error}"[:200])
-            context.checkpoint(msgspec.to_builtins(Progress(counts.as_of, None, self._failures)))
+            context.checkpoint(
+                msgspec.to_builtins(Progress(counts.as_of, None, self._queues, self._failures))
+            )
             least = error.retry_seconds if isinstance(error, ForgeUnavailable) else 0
             context.wait(max(least, self._seconds))
             return
@@ -148,7 +157,8 @@ class _Poller:
             self._say(f"polling {self._name} works again")
         self._failures = 0
         context.progress(f"polling every {self._seconds:g} s")
-        context.checkpoint(msgspec.to_builtins(Progress(counts.as_of, ended if is_settled else None)))
+        progress = Progress(counts.as_of, ended if is_settled else None, self._queues)
+        context.checkpoint(msgspec.to_builtins(progress))
         self._wait(self._seconds if is_settled else min(self._seconds, SOON_SECONDS), ended)
 
     def _wait(self, seconds: float, ended: int) -> None:

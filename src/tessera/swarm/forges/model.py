@@ -190,7 +190,7 @@ class Forge(Protocol):
         """Return a pull request's reviews, oldest first."""
 
     def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
-        """Merge a pull request if its branch is still at `head` and meets the rules, or raise `MergeRefused`."""
+        """Merge a pull request if it is still at `head` and meets the rules, or raise `MergeRefused`."""
 
     def close(self) -> None:
         """Close the connections."""

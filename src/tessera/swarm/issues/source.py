@@ -17,6 +17,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
+from tessera.queue.models import TaskView
 from tessera.swarm.dependencies import blocked, resolution
 from tessera.swarm.dependencies.resolution import State
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
@@ -24,7 +25,7 @@ from tessera.swarm.issues import status_comment
 from tessera.swarm.issues.admission import Admission, read
 from tessera.swarm.issues.origin import origin_in
 from tessera.swarm.issues.status_comment import Report
-from tessera.swarm.issues.tasks import IssueTasks, id_of
+from tessera.swarm.issues.tasks import IssueTasks, id_of, latest_id
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.pull_requests.state import link_of
 from tessera.swarm.spec import WorkerSpec
@@ -78,9 +79,7 @@ class IssueSource:
             each.number: each for each in self._forge.open_issues(self._label) if self._is_wanted(each)
         }
         latest = self._tasks.latest()
-        self._active = {
-            number: task for number, task in latest.items() if not self._tasks.has_ended(id_of(task))
-        }
+        self._active = {number: task for number, task in latest.items() if not self._tasks.has_ended(task)}
         self._is_settled = True
         for number in sorted({*self._active, *self._memory}):
             if not self._is_held(number):
@@ -128,19 +127,28 @@ class IssueSource:
 
     def _update(self, number: int, task: UserTask) -> None:
         """Report a task's status if it has changed, and close the issue once the work is on the forge."""
-        memory, state = (
-            self._memory[number],
-            (task.status, task.last.task_id, task.last.state, task.last.updated_at),
-        )
+        memory, landing = self._memory[number], status_comment.final_landing(self._store, task)
+        state = task.status, task.last.task_id, task.last.state, task.last.updated_at, landing is None
         memory.may_have_landed = False
         if memory.described != state:
             self._report(number, Report(status_comment.describe(self._store, task), id_of(task)))
-            if (landed := status_comment.landed(self._store, task)) and landed.pushed_to:
-                self._forge.close_issue(number)
-                self._is_settled = False
             memory.described = state
+        if landing and (landed := status_comment.landed(self._store, landing)) and landed.pushed_to:
+            if self._was_reopened(number, landing):
+                self._tasks.mark_ended(task)  # so that the next poll creates a new task
+            else:
+                self._forge.close_issue(number)
+            self._is_settled = False
         if task.blockage and task.blockage.question.task_id == task.last.task_id:
             self._start_if_unblocked(number, task.blockage)
+
+    def _was_reopened(self, number: int, landing: TaskView) -> bool:
+        """Return True if an issue was reopened after its work landed, which the store may learn later."""
+        if (reopened_at := self._forge.reopened_at(number)) is None:
+            return False
+        link = link_of(self._store, landing)
+        merged_at = self._forge.pull_request(link.number).merged_at if link else None
+        return instant_us(reopened_at) >= instant_us(merged_at or landing.updated_at)
 
     def _start_if_unblocked(self, number: int, blockage: blocked.Blockage) -> None:
         """Start a task without its failed dependencies once people have closed their issues."""
@@ -165,17 +173,20 @@ class IssueSource:
         if task and task.status in _UNFINISHED:
             if self._may_have_landed(number, task, is_closed=is_closed):
                 return
-            self._tasks.cancel(id_of(task))
-            if (after := resolution.resolve(self._store, id_of(task))) and after.state is not State.FAILED:
+            self._tasks.cancel(latest_id(task))
+            after = resolution.resolve(self._store, latest_id(task))
+            if after and after.state is not State.FAILED:
                 return  # it finished first, which the next poll reports
             self._say(f"cancelled: {id_of(task)}: issue #{number} {reason}")
-        elif task and task.status is Status.LANDED:
+        elif task and status_comment.final_landing(self._store, task):
             status = status_comment.describe(self._store, task)
+        elif task:
+            self._tasks.cancel(latest_id(task))  # its subtasks may still be landing
         if issue and (task or reported):
             task_id = id_of(task) if task else reported.task_id if reported else None
             self._report(number, Report(status, task_id, has_ended=True))
         if task:
-            self._tasks.mark_ended(id_of(task))
+            self._tasks.mark_ended(task)
         del self._memory[number]
 
     def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:

@@ -6,14 +6,15 @@ Anyone may be able to read it, so it never quotes an error or an agent's output.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from tessera.library import Tessera
+from tessera.queue.models import TaskView
 from tessera.swarm.dependencies import resolution
-from tessera.swarm.dependencies.resolution import State
+from tessera.swarm.dependencies.resolution import Dependency, State
 from tessera.swarm.forges.model import Comment, Forge, ForgeNotFound
 from tessera.swarm.issues.origin import origin_in
 from tessera.swarm.landing import outcomes
@@ -63,9 +64,20 @@ def write(forge: Forge, number: int, report: Report) -> None:
             forge.delete_comment(duplicate.id)
 
 
-def landed(store: Tessera, task: UserTask) -> outcomes.Landed | None:
-    """Return the outcome of a task's landing, or None if its work has not landed."""
-    outcome = task.status is Status.LANDED and outcomes.parse(stored_output(store, task.last.task_id))
+def final_landing(store: Tessera, task: UserTask) -> TaskView | None:
+    """Return the landing that has completed a task. If the task left all work to subtasks, it is theirs."""
+    if task.status is not Status.UNCHANGED:
+        return store.task(task.last.task_id) if task.status is Status.LANDED else None
+    subtasks = list(_subtasks(store, store.task(task.last.task_id)))
+    if any(each.state not in (State.LANDED, State.DONE) for each in subtasks):
+        return None
+    landings = (each.landing for each in subtasks if each.landing)
+    return max(landings, key=lambda landing: landing.updated_at, default=None)
+
+
+def landed(store: Tessera, landing: TaskView | None) -> outcomes.Landed | None:
+    """Return the outcome of a landing, or None if it has not landed any work."""
+    outcome = landing and outcomes.parse(stored_output(store, landing.task_id))
     return outcome if isinstance(outcome, outcomes.Landed) else None
 
 
@@ -74,7 +86,7 @@ def describe(store: Tessera, task: UserTask) -> str:
     last = task.last
     is_landing = last.kind == landing_tasks.KIND
     logs = f"`tessera logs {landing_tasks.original_id(task.task_ids[0])}`"
-    if outcome := landed(store, task):
+    if outcome := landed(store, final_landing(store, task)):
         where = "" if outcome.pushed_to else ", which has not been pushed"
         through = f", through {outcome.pull_request}" if outcome.pull_request else ""
         return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."
@@ -110,6 +122,15 @@ def _awaited_by(store: Tessera, task_id: str) -> list[str]:
     dependencies = (resolution.resolve(store, each) for each in store.task(task_id).depends_on)
     pending = (each for each in dependencies if each and each.state in (State.UNFINISHED, State.LANDING))
     return [f"#{origin.number}" for each in pending if each.task and (origin := origin_in(each.task.brief))]
+
+
+def _subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
+    """Yield a task's subtasks, and those of each subtask that has no landing."""
+    for member in landing_tasks.lineage_of(store, task):
+        for subtask in filter(None, (resolution.resolve(store, child) for child in member.children)):
+            yield subtask
+            if subtask.state is State.DONE and subtask.task:
+                yield from _subtasks(store, subtask.task)
 
 
 def _own(forge: Forge, comments: Sequence[Comment]) -> list[Comment]:

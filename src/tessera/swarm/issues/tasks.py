@@ -73,17 +73,17 @@ class IssueTasks:
             return False
         return True
 
-    def has_ended(self, task_id: str) -> bool:
+    def has_ended(self, task: UserTask) -> bool:
         """Return True if a task's issue has been closed or has lost its label."""
-        if task_id not in self._ended:
-            self._ended[task_id] = self._has_note(task_id)
+        if (task_id := id_of(task)) not in self._ended:
+            self._ended[task_id] = any(map(self._has_note, task.task_ids))
         return self._ended[task_id]
 
-    def mark_ended(self, task_id: str) -> None:
+    def mark_ended(self, task: UserTask) -> None:
         """Record that nothing is left to do or report for a task."""
         with suppress(NotFound):
-            self._store.note(ENDED, task_id, worker=self._worker)
-        self._ended[task_id] = True
+            self._store.note(ENDED, latest_id(task), worker=self._worker)
+        self._ended[id_of(task)] = True
 
     def cancel(self, task_id: str) -> None:
         """Cancel whatever continues a task: a requeue, a send-back, a landing, or that of a subtask."""
@@ -100,6 +100,11 @@ class IssueTasks:
         with suppress(NotFound):
             return any(note.text == ENDED for note in self._store.notes(task_id, limit=PAGE_MAX).notes)
         return False
+
+
+def latest_id(task: UserTask) -> str:
+    """Return the id of a task's latest round or requeue. Retention may remove the earlier ones."""
+    return task.task_ids[-1]
 
 
 def id_of(task: UserTask) -> str:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.swarm.forges.model import Comment, Issue
+from tessera.swarm.forges.quotations import without_untrusted
 from tessera.swarm.runners.work import fitted
 
 ADOPT: Final = "/tessera"  # starts a comment that takes the place of an untrusted description
@@ -41,7 +42,9 @@ def of(issue: Issue, comments: Sequence[Comment], is_trusted: Callable[[str], bo
             return None
         position, match = adoptions[-1]
         description, trusted = match[1], trusted[position + 1 :]
-    parts = [description.strip(), *(f"Comment by {each.author}:\n{each.body.strip()}" for each in trusted)]
+    parts, quotable = [description.strip()], [Comment(0, issue.author, issue.body, ""), *comments]
+    for each in trusted:
+        parts.append(f"Comment by {each.author}:\n{without_untrusted(each, quotable, is_trusted).strip()}")
     text = "\n\n".join(parts).replace("\r\n", "\n").replace("\0", "")
     if (shortened := fitted(text, TEXT_BYTES_MAX)) != text:
         text = f"{shortened}\n[The remaining comments are too long to include.]"

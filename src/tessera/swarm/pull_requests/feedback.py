@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from tessera.swarm.forges.model import Check, Comment, Forge, Review
+from tessera.swarm.forges.quotations import without_untrusted
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.runners.task_prompt import quoted
@@ -29,7 +30,8 @@ def requests(
     """Return the new comments of trusted people by their keys. A bot counts only if it is `listed`."""
     found, room = {}, REQUESTS_CHARS_MAX
     bots = {name.lower() for name in listed}
-    for key, comment in sorted(_comments(activity), key=lambda entry: entry[1].created_at):
+    comments = dict(sorted(_comments(activity), key=lambda entry: entry[1].created_at))
+    for key, comment in comments.items():
         if key in handled or texts.is_own(comment) or not _asks_for_something(comment.body):
             continue
         if (_BOT.search(comment.author) and comment.author.lower() not in bots) or not forge.is_trusted(
@@ -37,7 +39,7 @@ def requests(
         ):
             continue
         place = ":".join(str(part) for part in (comment.path, comment.line) if part)
-        text = comment.body.strip()
+        text = without_untrusted(comment, [*comments.values()], forge.is_trusted).strip()
         text = text if len(text) <= COMMENT_CHARS_MAX else f"{text[:COMMENT_CHARS_MAX]}\n[truncated]"
         found[key] = quoted(f"{comment.author} wrote{f' on {place}' if place else ''}:", text)
         if (room := room - len(found[key])) <= 0:

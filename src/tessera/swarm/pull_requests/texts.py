@@ -55,9 +55,9 @@ def is_own(comment: Comment) -> bool:
 
 
 def own_comments(forge: Forge, comments: Sequence[Comment], key: str) -> list[Comment]:
-    """Return the comments that Tessera has written with a key."""
-    start = f"{_MARKER}{key} "
-    return [each for each in comments if each.body.startswith(start) and each.author == forge.login()]
+    """Return the comments that Tessera has written with a key, also from another machine's account."""
+    marked = [each for each in comments if each.body.startswith(f"{_MARKER}{key} ")]
+    return [each for each in marked if each.author == forge.login() or forge.is_trusted(each.author)]
 
 
 def comment_once(forge: Forge, number: int, key: str, task_id: str, text: str) -> None:

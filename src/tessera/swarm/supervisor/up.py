@@ -181,7 +181,7 @@ class RunningSwarm:
             self._say("stopping: the forge cannot be polled, so its issues may have more work")
             self._has_lost_forge = True
             return True
-        return progress is not None and progress.ended == poller.ended_in(self._store.counts(), queues)
+        return progress is not None and progress.is_current(self._store.counts())
 
     def _maintain(self) -> None:
         leftovers.collect(self._store, self._repository, self._workspaces)

@@ -1,0 +1,30 @@
+"""Keep untrusted text out of a trusted reply. A forge's "Quote reply" copies a whole comment."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from tessera.swarm.forges.model import Comment
+
+LEFT_OUT: Final = "[A quotation of an untrusted account is left out.]\n"
+_QUOTATION: Final = re.compile(r"(?:^ {0,3}>.*\n?)+", re.MULTILINE)
+_MARKS: Final = re.compile(r"[\W_]+")
+
+
+def without_untrusted(reply: Comment, others: Sequence[Comment], is_trusted: Callable[[str], bool]) -> str:
+    """Return a reply's text without its quotations from earlier comments of untrusted accounts."""
+
+    def replaced(quotation: re.Match[str]) -> str:
+        longest = max(map(_letters, quotation[0].splitlines()), key=len)
+        earlier = (each for each in others if each.created_at <= reply.created_at)
+        authors = (each.author for each in earlier if longest and longest in _letters(each.body))
+        return quotation[0] if all(map(is_trusted, authors)) else LEFT_OUT
+
+    return _QUOTATION.sub(replaced, reply.body)
+
+
+def _letters(text: str) -> str:
+    """Remove spaces and markup, which differ between a text and its quotation."""
+    return _MARKS.sub("", text)
