@@ -13,6 +13,7 @@ import tessera
 from tessera.core.errors import Forbidden
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config, poller
+from tessera.swarm.dependencies import resolution
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.forges.model import Comment, ForgeUnavailable, Issue
 from tessera.swarm.issues import source, text
@@ -84,6 +85,18 @@ class Source:
     def land(self, **more):
         landed = {"landed": COMMIT, "into": "main", "branch": "b", "pushed_to": "origin", **more}
         self.submit(self.store.claim("tasks.landing", "lander"), output=landed)
+
+    def send_back(self, number, times):
+        """Finish the next task, and send its work back. Return the id of the new round."""
+        lease = self.store.claim(QUEUE, "agent")
+        landing_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
+        self.submit(lease, output={"commit": COMMIT})
+        returned = Returned(
+            commit=COMMIT, branch="b", why="CI has failed.", times=times, task=self.id(number)
+        )
+        again = landing_tasks.send_back(self.store, self.store.task(lease.task_id), returned, "A change", [])
+        self.land(landed=None, sent_back_as=again, why=returned.why)
+        return again
 
     def submit(self, lease, output=None, **result):
         self.store.submit(lease.task_id, lease.fencing_token, output, f"key:{lease.task_id}", **result)
@@ -210,10 +223,7 @@ def test_a_task_that_retention_removed_does_not_run_again(issues, store, world):
 def test_a_later_round_is_cancelled_although_retention_has_removed_the_first(issues, store, world):
     number = issues.team.open_issue("One", label=LABEL)
     issues.settle()
-    issues.finish(number)
-    returned = Returned(commit=COMMIT, branch="b", why="CI has failed.", times=1, task=issues.id(number))
-    again = landing_tasks.send_back(store, issues.task(number), returned, "One", [])
-    issues.land(landed=None, sent_back_as=again, why=returned.why)
+    again = issues.send_back(number, times=1)
     store.set_retention("tasks", QUEUE, 1)
     world.pass_seconds(2 * 86_400)
     store.remove_expired()
@@ -225,6 +235,18 @@ def test_a_later_round_is_cancelled_although_retention_has_removed_the_first(iss
     issues.restart()
     issues.settle()
     assert issues.task(number, ".2").state == "ready"
+
+
+def test_a_dependent_keeps_waiting_when_retention_removes_a_round(issues, store, world):
+    number = issues.team.open_issue("One", label=LABEL)
+    issues.settle()
+    rounds = [issues.send_back(number, times) for times in (1, 2)]
+    store.enqueue(queue=QUEUE, kind="task", brief={}, task_id="dependent", depends_on=[issues.id(number)])
+    store.set_retention("tasks", QUEUE, 1)
+    world.pass_seconds(2 * 86_400)
+    store.remove_expired()
+    assert issues.task_ids() == [issues.id(number), rounds[1], "dependent"]
+    assert resolution.resolve(store, issues.id(number)).state is resolution.State.UNFINISHED
 
 
 def test_an_issue_that_is_reopened_after_its_merge_gets_a_new_task(issues, store):

@@ -21,6 +21,7 @@ from tessera.queue.models import Receipt, Submit
 from tessera.queue.rows import NamedTask, RemovedTask
 from tessera.storage.port import Transaction
 
+REMOVED: Final = "was removed by retention"  # tells such a task from one that never existed in an error
 DAY_US: Final = DAY_SECONDS * SECOND_US
 KEY_BYTES: Final = 16  # length of the stored prefix of a key's SHA-256
 # A generated task id: a UUIDv7 in hex. Its first byte is lower than any ASCII letter or digit.
@@ -176,7 +177,7 @@ def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool
 def removal_message(row: RemovedTask) -> str:
     """Return the error message for a removed task."""
     return (
-        f"the task finished and was removed by retention on {day_text(row.removed_on)}: "
+        f"the task finished and {REMOVED} on {day_text(row.removed_on)}: "
         "only its id, idempotency keys and receipts remain"
     )
 

@@ -18,6 +18,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
+from tessera.queue.removed_tasks import REMOVED
 from tessera.reviews.verdicts import review_in
 from tessera.swarm.landing import outcomes
 from tessera.swarm.runners.work import RETURNED, Returned, split_brief, stored_output
@@ -86,12 +87,19 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
 
 
 def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
-    """Return the task that was enqueued to fix a task's work, or None if the work was not sent back."""
+    """Return the task that was enqueued to fix a task's work, or None if the work was not sent back.
+
+    If retention has removed that task, return the next round that the store still has.
+    """
     returned = split_brief(task.brief)[1]
-    prefix = f"again{returned.times + 1 if returned else 1}"
-    with suppress(NotFound):
-        return store.task(derived_id(prefix, attempts_of(task)[0]))
-    return None
+    times = returned.times if returned else 0
+    while True:
+        times += 1
+        try:
+            return store.task(derived_id(f"again{times}", attempts_of(task)[0]))
+        except NotFound as error:
+            if REMOVED not in error.detail:
+                return None
 
 
 def landing_id(task_id: str) -> str:
