@@ -31,6 +31,7 @@ from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.landings import finish, predicates
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import LONG, QUEUE, QUEUES, long_only
+from tests.swarm.test_review import APPROVE, Reviewer, changes
 from tests.system.agents.waiting import until
 
 
@@ -533,3 +534,63 @@ def test_each_round_is_reviewed_first_and_a_rejection_closes_the_pull_request(
 
     cli.paste(advice_in(cli.run("review", "show", "a"))[-1])
     assert swarm.reach("a", "failed")["state"] == "closed"
+
+
+@pytest.mark.parametrize("ending", ["approve", "reject", "merge", "close"] if LONG else ["approve"])
+def test_an_open_pull_request_needs_the_review_that_was_configured_later(
+    project: Project, swarm: ForgeSwarm, cli: InProcess, tmp_path: Path, ending: str
+) -> None:
+    team, store = swarm.team, project.store
+    swarm.task("a", "echo 1 > a")
+    pull = swarm.reach("a", "CI")
+    accept(swarm, pull)
+    store.cancel("land:a", "Not now.")
+    reviewer, swarm.rules = Reviewer(swarm, tmp_path, APPROVE, person=True), {"merge": True}
+    cli.run("retry", "land:a")
+    swarm.step()
+    assert (swarm.status("a"), team.pull(pull["number"])["state"]) == ("an answer", "open")
+    team.comment(pull["number"], "LGTM")
+    swarm.step()
+    idle = store.tasks(QUEUES[1]).tasks
+    swarm.step()
+    assert (store.tasks(QUEUES[1]).tasks, len(store.questions().questions)) == (idle, 1)
+
+    if ending in ("approve", "reject"):
+        cli.run("review", ending, "a")
+    else:
+        getattr(team, ending)(pull["number"])
+    pull = swarm.reach("a", "landed" if ending in ("approve", "merge") else "failed")
+    assert (pull["state"], len(reviewer.prompts), store.questions(open=True).questions) == ("closed", 1, [])
+    assert ("Approved in Tessera by sh, reviewer agent and " in pull["body"]) == (ending == "approve")
+
+
+@long_only
+def test_a_reviewer_that_was_added_later_sends_work_back_to_the_same_pull_request(
+    swarm: ForgeSwarm, cli: InProcess, tmp_path: Path
+) -> None:
+    swarm.sections["review"], swarm.rules = {"person": True}, {"merge": True}
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    swarm.run_until(lambda: "Do a" in cli.run("review", "list"))
+    cli.run("review", "approve", "a")
+    pull = swarm.reach("a", "CI")
+    assert "Approved in Tessera by " in pull["body"]
+    reviewer = Reviewer(swarm, tmp_path, changes("a", 1, "Use two."), APPROVE, person=True)
+    accept(swarm, pull)
+
+    swarm.reach("a", "an answer", rounds=2)
+    assert "Use two." in swarm.prompts("a")[1]
+    assert "other tasks" not in cli.run("review", "show", "a") + reviewer.prompts[1]
+    swarm.team.close(pull["number"])
+    swarm.reach("a", "failed")
+    assert (len(swarm.team.pulls()), len(reviewer.prompts)) == (1, 2)
+
+
+def test_missing_ci_is_reported_early(
+    swarm: ForgeSwarm, cli: InProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tessera.swarm.pull_requests.target.CI_START_US", 0)
+    swarm.rules = {"merge": True}
+    swarm.task("a", "git rm -rq .github")
+    swarm.reach("a", "CI to start")
+    for text in (cli.run("status"), swarm.messages[-1]):
+        assert "No job has started. If the repository has no CI, set ci = false" in " ".join(text.split())

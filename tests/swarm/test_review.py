@@ -105,6 +105,7 @@ def test_the_agent_requests_changes_and_the_branch_cannot_steer_it(
     assert "a.py:2:\n> +x = 1\n> +y = 42\nName this number." in swarm.prompts("one")[1]
     assert "Name this number." in fourth
     assert "Your answer was" not in fourth
+    assert review_of(project, "again1:one").includes == ()
     assert "approved by sh, reviewer agent: Do one" in messages
     transcript = "".join(entry.text for entry in project.store.transcript("land:one").entries)
     assert all(part in transcript for part in ("Review of ", "Be strict.", "On second thought"))
@@ -370,3 +371,10 @@ def test_up_checks_the_reviewer_first(project: Project, cli: InProcess) -> None:
     assert "no-such-reviewer is not installed" in cli.run("up", "--drain", code=1)
     project.write_config({"command": "true"}, review={"model": "large"})
     assert "set its `program` or `command`" in cli.run("up", "--drain", code=1)
+
+
+def test_the_notice_says_why_a_person_has_to_decide(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+    Reviewer(swarm, tmp_path, *["echo APPROVE"] * 3)
+    finish(project, {"one": {"a": "text"}})
+
+    assert "no readable verdict in 3 answers: the message does not end with a JSON object" in swarm.land()

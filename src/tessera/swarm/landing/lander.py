@@ -68,15 +68,16 @@ def create_worker(
     checker = Checker(repository, workspaces)
     destination = destinations.for_repository(repository, say)
     review = review_stage(spec, store, workspaces, destination, say, runtime)
-    stages: list[Stage] = [FetchWork(repository, destination), review]
+    stages: list[Stage] = [FetchWork(repository, destination)]
     if repository.uses_pull_requests:
         from tessera.swarm.pull_requests.target import PullRequestTarget
 
         assert forge is not None
-        pull_requests = PullRequestTarget(spec, forge, repository, checker, destination, say, runtime)
-        stages[1:] = [pull_requests.follow, pull_requests.closing(review)]
-        target: Target = pull_requests
+        target: Target = PullRequestTarget(
+            spec, forge, repository, checker, destination, review, say, runtime
+        )
     else:
+        stages.append(review)
         target = MergeQueue(repository, checker, destination, turns, say, runtime)
     attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
     pipeline = Pipeline(repository, stages, target, say, attester.record, quiet=quiet)

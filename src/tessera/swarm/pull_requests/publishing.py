@@ -16,6 +16,7 @@ from tessera.swarm.landing.outcomes import Landed, NeedsChanges, Outcome, Postpo
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.visit import Visit
+from tessera.swarm.review import approvals
 from tessera.swarm.runners.commit_message import trailers_of
 from tessera.swarm.runners.task_costs import used_by
 
@@ -97,10 +98,10 @@ def describe(visit: Visit, pull_request: PullRequest | None) -> PullRequest:
         title, target = texts.inert(message.partition("\n")[0]), visit.services.repository.target
         pull_request = forge.create_pull_request(visit.state.record.branch, target, title, _section(visit))
         visit.state.update(number=pull_request.number, url=pull_request.url)
-    elif not visit.state.is_shown and (body := texts.updated(pull_request.body, _section(visit))) != (
-        pull_request.body
-    ):
-        forge.edit_pull_request(pull_request.number, pull_request.title, body)
+    elif not visit.state.is_shown or approvals.of(visit.candidate):  # an approval can follow the push
+        body = texts.updated(pull_request.body, _section(visit))
+        if body != pull_request.body:
+            forge.edit_pull_request(pull_request.number, pull_request.title, body)
     return pull_request
 
 
@@ -115,6 +116,8 @@ def _section(visit: Visit) -> str:
             with suppress(TesseraError):
                 usd += used_by(store, task_id).usd
     facts = [f"{key}: {value}" for key, value in trailers] + ([f"Cost: ${usd:,.2f}"] if usd else [])
+    if approvers := approvals.of(candidate):
+        facts.append(f"Approved in Tessera by {' and '.join(approvers)}")
     origin = origin_in(candidate.task.brief)
     if origin is None:
         return texts.description(summary, None, facts)

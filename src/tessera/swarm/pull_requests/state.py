@@ -23,6 +23,7 @@ from tessera.worker import Context
 
 KEY: Final = "pull_request"  # in the checkpoint, which other stages share
 COMMAND_CHARS_MAX: Final = 200
+_NO_CI: Final = "No job has started. If the repository has no CI, set ci = false under [forge.pull_requests]"
 
 
 class Awaited(StrEnum):
@@ -31,6 +32,7 @@ class Awaited(StrEnum):
     AGENT = "the agent"
     ANSWER = "an answer"
     CI = "CI"
+    CI_START = "CI to start"
     FORGE = "the forge"
     MERGE = "merge"
     REVIEW = "review"
@@ -44,7 +46,8 @@ class Link(Struct, frozen=True):
     waiting_for: Awaited | None  # None if Tessera no longer follows the pull request
 
     def __str__(self) -> str:
-        return f"pull request {self.url}" + (f": waiting for {self.waiting_for}" if self.waiting_for else "")
+        text = f"pull request {self.url}" + (f": waiting for {self.waiting_for}" if self.waiting_for else "")
+        return f"{text}. {_NO_CI}" if self.waiting_for is Awaited.CI_START else text
 
 
 class State(Struct, omit_defaults=True):

@@ -20,15 +20,16 @@ from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.outcomes import Landed, Outcome, Postponed, Refused
 from tessera.swarm.landing.pipeline import Candidate, Stage
-from tessera.swarm.pull_requests import activity, feedback, merging, publishing, rounds, texts
+from tessera.swarm.pull_requests import activity, feedback, merging, publishing, reviewing, rounds, texts
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.branch import Branches, describe_conflicts
 from tessera.swarm.pull_requests.state import Awaited
 from tessera.swarm.pull_requests.visit import Services, Visit
+from tessera.swarm.review import approvals
 from tessera.swarm.spec import WorkerSpec
 
 CI_WAIT_US: Final = 600 * SECOND_US  # for the other jobs after one has failed, and for the first job
-_NO_CI: Final = "no CI"
+CI_START_US: Final = 30 * SECOND_US  # after this, the status says that no job has started
 
 
 class PullRequestTarget:
@@ -41,6 +42,7 @@ class PullRequestTarget:
         repository: Repository,
         checker: Checker,
         destination: Destination,
+        review: Stage,
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
@@ -55,33 +57,15 @@ class PullRequestTarget:
             say,
         )
         self._destination = destination
+        self._review = review
         self._merger = merging.Merger()
         self._is_unavailable = False
 
-    def follow(self, candidate: Candidate) -> Outcome | None:
-        """The stage that skips all later ones if the work is pushed, or its pull request has ended."""
-        visit = Visit(self._services, candidate)
-        return None if visit.is_first else self._run(visit, may_push=False)
-
-    def closing(self, stage: Stage) -> Stage:
-        """Wrap a stage, so that the pull request is closed if that stage refuses the work."""
-
-        def wrapped(candidate: Candidate) -> Outcome | None:
-            if isinstance(outcome := stage(candidate), Refused):
-                return self._run(Visit(self._services, candidate), may_push=False, refused=outcome)
-            return outcome
-
-        return wrapped
-
     def land(self, candidate: Candidate) -> Outcome:
-        """Push the work, open its pull request, and do whatever that needs next."""
-        outcome = self._run(Visit(self._services, candidate), may_push=True)
-        assert outcome is not None
-        return outcome
-
-    def _run(self, visit: Visit, *, may_push: bool, refused: Refused | None = None) -> Outcome | None:
+        """Have the work reviewed, push it, open its pull request, and do whatever that needs next."""
+        visit = Visit(self._services, candidate)
         try:
-            outcome = publishing.close(visit, refused) if refused else self._step(visit, may_push=may_push)
+            outcome = self._step(visit)
         except ForgeUnavailable as error:
             if not self._is_unavailable:
                 self._services.say(f"waiting for the forge: {error}")
@@ -103,19 +87,19 @@ class PullRequestTarget:
             self._destination.sync_checkout()
         return outcome
 
-    def _step(self, visit: Visit, *, may_push: bool) -> Outcome | None:
+    def _step(self, visit: Visit) -> Outcome:
         pull_request = _find(visit)
-        if pull_request is not None and pull_request.state == "merged":
-            return merging.conclude(visit, pull_request)
-        if pull_request is not None and pull_request.state == "closed":
-            return Refused(visit.candidate.work.branch, f"a person has closed {pull_request.url}")
+        if outcome := _ended(visit, pull_request) or reviewing.hold(visit, self._review, pull_request):
+            return outcome
+        if pull_request is not None and approvals.of(visit.candidate):  # the review may have taken long
+            pull_request = _find(visit)
+            if outcome := _ended(visit, pull_request):
+                return outcome
         if not visit.state.is_pushed:
-            if not may_push:
-                return None
             if (outcome := publishing.push(visit)) is not None:
                 return outcome
             if pull_request is not None:  # it may have been merged or closed meanwhile
-                return self._step(visit, may_push=False)
+                return self._step(visit)
         pull_request = publishing.describe(visit, pull_request)
         return self._react(visit, pull_request)
 
@@ -158,11 +142,11 @@ class PullRequestTarget:
         if seen.checks_in("pending"):
             return visit.wait(Awaited.CI)
         if rules.ci and not seen.checks:
-            if visit.now_us < state.head_at + CI_WAIT_US:
-                return visit.wait(Awaited.CI, state.head_at + CI_WAIT_US)
+            limit_us = state.head_at + (CI_START_US if rules.merge else CI_WAIT_US)
+            if visit.now_us < limit_us:
+                return visit.wait(Awaited.CI, limit_us)
             if rules.merge:
-                self._warn_of_missing_ci(visit)
-                return visit.wait(Awaited.CI)
+                return visit.wait(Awaited.CI_START)
         verdicts = {review.verdict for review in feedback.verdicts(visit.forge, seen.reviews)}
         if pull_request.is_draft or "changes_requested" in verdicts:
             return visit.wait(Awaited.REVIEW)
@@ -181,13 +165,14 @@ class PullRequestTarget:
         merged = visit.forge.pull_request(pull_request.number)
         return merging.conclude(visit, merged) if merged.state == "merged" else Postponed(1)
 
-    def _warn_of_missing_ci(self, visit: Visit) -> None:
-        if _NO_CI not in visit.handled:
-            visit.state.handle(_NO_CI)
-            self._services.say(
-                f"warning: no CI job has started for {visit.state.record.url}, so Tessera does not merge it."
-                " If the repository has no CI, set ci = false under [forge.pull_requests]"
-            )
+
+def _ended(visit: Visit, pull_request: PullRequest | None) -> Outcome | None:
+    """Return the outcome if the pull request has been merged or closed."""
+    if pull_request is not None and pull_request.state == "merged":
+        return merging.conclude(visit, pull_request)
+    if pull_request is not None and pull_request.state == "closed":
+        return Refused(visit.candidate.work.branch, f"a person has closed {pull_request.url}")
+    return None
 
 
 def _find(visit: Visit) -> PullRequest | None:

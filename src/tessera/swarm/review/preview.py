@@ -22,7 +22,7 @@ from tessera.swarm.landing.outcomes import NeedsChanges
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.read_only import throwaway
 from tessera.swarm.runners.commit_message import summary_of
-from tessera.swarm.runners.work import Cause, fitted
+from tessera.swarm.runners.work import Cause, fitted, split_brief
 from tessera.swarm.workspace.workspaces import Workspaces
 
 # With the reviewer agent's verdict, these keep a review below 58 KiB.
@@ -64,7 +64,9 @@ def merged(
         git, work = repository.clone.git, candidate.work
         output = git.run("diff-tree", *diffs.GIT_OPTIONS, onto, tip)
         diff = diffs.parse(output)
-        unlanded = [c for c in work.includes if not provenance.landed_as(git, c, onto, *work.bases)]
+        own = _earlier_rounds(candidate)
+        others = (commit for commit in work.includes if commit not in own)
+        unlanded = [commit for commit in others if not provenance.landed_as(git, commit, onto, *work.bases)]
         includes = [
             fitted(git.text("log", "-1", "--format=%h %s", c, "--"), 100) for c in unlanded[:INCLUDES_MAX]
         ]
@@ -84,6 +86,15 @@ def merged(
             is_repeat=any(cause != Cause.REVIEWER for cause in candidate.causes),
         )
         yield Preview(worktree, tip, diff, review)
+
+
+def _earlier_rounds(candidate: Candidate) -> set[str | None]:
+    """Return the commits with which the task itself was sent back, including its pull request's heads."""
+    commits = set[str | None]()
+    for task in tasks.lineage_of(candidate.context.store, candidate.task):
+        if returned := split_brief(task.brief)[1]:
+            commits |= {returned.commit, returned.pull_request.head if returned.pull_request else None}
+    return commits
 
 
 def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:

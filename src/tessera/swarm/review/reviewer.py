@@ -207,12 +207,14 @@ class _Jobs:
 
 
 async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
+    problem = ""
     for _ in range(ANSWERS_MAX):
         await agent.ask(request)
         if is_limit(agent.answer):
             raise AgentError(agent.answer)
         try:
             return prompt.verdict_in(review_id, recording.current().redact(agent.answer))
-        except ValueError as problem:
-            request = prompt.correction(review_id, str(problem))
-    raise GaveUp(f"gave no readable verdict in {ANSWERS_MAX} answers")
+        except ValueError as error:
+            problem = str(error)
+            request = prompt.correction(review_id, problem)
+    raise GaveUp(f"gave no readable verdict in {ANSWERS_MAX} answers: {problem}")

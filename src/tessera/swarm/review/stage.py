@@ -20,6 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.reviews import questions
+from tessera.reviews.display import one_line
 from tessera.reviews.verdicts import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict, review_in
 from tessera.swarm import blockers
 from tessera.swarm.git import provenance
@@ -94,7 +95,7 @@ class ReviewStage:
         return base.tip if base.tip and self._workspaces.repository.uses_pull_requests else base.commit
 
     def _needs_agent(self, review: Review) -> bool:
-        return self._reviewer is not None and not (review.verdict or review.escalation or review.approvers)
+        return self._reviewer is not None and not (review.verdict or review.escalation)
 
     def _prepare(self, candidate: Candidate, saved: Review | None) -> Review | Outcome:
         """Compute and save the diff, and run the reviewer agent unless it has seen exactly that diff."""
@@ -111,6 +112,8 @@ class ReviewStage:
                 elif saved is not None:
                     review = replace(review, failures=saved.failures, was_asked=saved.was_asked)
                     review = replace(review, is_repeat=review.is_repeat or saved.was_asked)
+                if review.approvers and self._needs_agent(review):  # the settings have gained the agent
+                    review = replace(review, approvers=(), was_asked=False)  # a person's answer still counts
                 _save(context, review)
                 return self._ask_agent(candidate, new, review) if self._needs_agent(review) else review
 
@@ -179,6 +182,8 @@ class ReviewStage:
         _save(candidate.context, replace(review, was_asked=True))
         command = questions.command_for(review.authors[0])
         notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"
+        if review.escalation:
+            notice += f"\n{one_line(review.escalation)}"
         return NeedsApproval(questions.text_for(review), questions.schema_for(review), notice)
 
     def _objection(self, candidate: Candidate, review: Review) -> Refused | NeedsChanges | None:

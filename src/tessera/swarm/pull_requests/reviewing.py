@@ -1,0 +1,62 @@
+"""Apply `[review]` to work that may already have a pull request.
+
+The review runs on every lease, because the settings can change while a pull request is open. It saves its
+verdicts, so nobody is asked twice.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from tessera.core.limits import SECOND_US
+from tessera.swarm.forges.model import PullRequest
+from tessera.swarm.landing import tasks
+from tessera.swarm.landing.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Stage
+from tessera.swarm.pull_requests import activity, publishing
+from tessera.swarm.pull_requests.state import Awaited
+from tessera.swarm.pull_requests.visit import Visit
+
+
+def hold(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outcome | None:
+    """Return None if the work has every approval that the current settings require."""
+    state, outcome = visit.state, review(visit.candidate)
+    if isinstance(outcome, Refused):
+        return publishing.close(visit, outcome)
+    if isinstance(outcome, NeedsChanges) and state.is_pushed:
+        _read_head(visit)
+        if not tasks.is_held(visit.context):
+            return Postponed()  # a cancelled landing must not start an agent
+        return msgspec.structs.replace(
+            outcome, commit=state.record.head, pull_request=visit.record_for_agent()
+        )
+    if pull_request is None or not isinstance(outcome, NeedsApproval | Postponed):
+        return outcome
+    # A parked landing would not notice a merge or a close, so this one waits for the watcher instead.
+    _read_head(visit)
+    if (fingerprint := activity.read(visit.forge, pull_request).fingerprint) != state.fingerprint:
+        state.fingerprint, state.changed_at, state.refusals = fingerprint, visit.now_us, 0
+    if isinstance(outcome, Postponed):
+        state.question_id = None
+        return visit.wait(Awaited.REVIEW, visit.now_us + int(outcome.seconds * SECOND_US))
+    state.question_id = _ask_once(visit, outcome)
+    return visit.wait(Awaited.ANSWER)
+
+
+def _read_head(visit: Visit) -> None:
+    state = visit.state
+    if (head := visit.branches.fetch(state.record.branch)) is not None:
+        state.is_unchanged = state.is_unchanged and head == state.record.head
+        visit.set_head(head)
+
+
+def _ask_once(visit: Visit, needs: NeedsApproval) -> str:
+    """Return the id of the open question about the review, and ask it if there is none."""
+    context = visit.context
+    own = (context.lease.task_id, needs.answer_schema, None)
+    for asked in context.handover.questions:
+        if (asked.task_id, asked.answer_schema, asked.answered_at) == own:
+            return asked.question_id
+    asked = context.ask(needs.question[:QUESTION_CHARS_MAX], answer_schema=needs.answer_schema)
+    visit.services.say(needs.notice)
+    return asked.question_id
