@@ -123,6 +123,23 @@ def test_follow_prints_each_entry_once_until_the_task_ends(cli: Cli, store: Tess
         assert process.wait() == 0
 
 
+def test_following_related_work_as_json_is_opt_in(cli: Cli, store: Tessera, enqueue) -> None:
+    enqueue(task_id="a")
+    token = store.claim("q", "w").fencing_token
+    store.append_transcript("a", token, 1, [{"kind": "output", "text": "hello"}])
+    enqueue(task_id="land:a")
+    store.submit("a", token, 1, "key")
+
+    def follow(*flags: str) -> list[dict[str, object]]:
+        return list(map(json.loads, cli("logs", "a", "--follow", "--json", *flags).stdout.splitlines()))
+
+    own = follow()  # ends although the landing has not
+    assert [entry["type"] for entry in own] == ["enqueued", "started", "done"]
+    assert {tuple(entry) for entry in own} == {("at", "task_id", "type", "worker", "text")}
+    store.cancel("land:a", "No.")
+    assert {"output", "landing cancelled"} < {entry["type"] for entry in follow("--all")}
+
+
 def test_follow_continues_until_the_work_has_landed(cli: Cli, store: Tessera, enqueue) -> None:
     """The first landing dies and is requeued, and then sends the work back."""
     store.define_queue("q", max_attempts=1, heartbeat_seconds=60)

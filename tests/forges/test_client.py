@@ -147,6 +147,16 @@ def test_no_request_is_sent_during_a_rate_limit(
     assert len(server.requests) == len(waits) + 1
 
 
+def test_https_to_a_plain_server_names_the_port_and_the_cause(server: Scripted, world: World) -> None:
+    address = server.origin.removeprefix("http://")
+    settings = config.Forge("gitea", f"https://{address}/team/project", "FORGE_TOKEN")
+    with (
+        closing(connect.open_forge(settings, ENV, world.runtime())) as forge,
+        pytest.raises(ForgeError, match=f"{address} does not use TLS.*http://"),
+    ):
+        forge.comments(1)
+
+
 def test_writes_to_github_are_spaced_out_and_never_repeated(
     server: Scripted, forge: Forge, world: World
 ) -> None:
@@ -155,7 +165,7 @@ def test_writes_to_github_are_spaced_out_and_never_repeated(
     assert world.elapsed_us == 3_000_000
     server.requests.clear()
     server.script = lambda _: None
-    with pytest.raises(ForgeUnavailable, match="did not respond"):
+    with pytest.raises(ForgeUnavailable, match=r"127\.0\.0\.1:\d+ did not respond"):
         forge.add_comment(1, "start" + "x" * 70_000 + "end")
     (sent,) = server.requests
     assert len(sent.content) < 65_536

@@ -22,6 +22,8 @@ from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.runners.work import Returned
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor import reported, summary
+from tessera.swarm.supervisor.advice import Advice
 from tests.forges.proxy import LossyProxy
 from tests.forges.team import TOKEN_VARIABLE
 from tests.system.agents.waiting import until
@@ -102,6 +104,10 @@ class Source:
         self.store.submit(lease.task_id, lease.fencing_token, output, f"key:{lease.task_id}", **result)
 
 
+def closing_summary(store):
+    return list(summary.lines(store, {QUEUE: reported.of_queue(store, QUEUE)}, Advice()))
+
+
 @pytest.fixture
 def stack():
     with ExitStack() as stack:
@@ -155,7 +161,7 @@ def test_issues_become_tasks_with_dependencies_and_trusted_text(team, store, sta
     assert not [message for message in issues.messages if "warning" in message]
 
 
-def test_withdrawing_an_issue_cancels_its_task_and_returning_it_starts_a_new_one(issues, store):
+def test_withdrawing_an_issue_cancels_its_task_and_returning_it_starts_a_new_one(issues, store, world):
     team = issues.team
     landing, queued = (team.open_issue(title, label=LABEL) for title in ("One", "Two"))
     issues.settle()
@@ -167,6 +173,7 @@ def test_withdrawing_an_issue_cancels_its_task_and_returning_it_starts_a_new_one
     assert store.task(f"land:{issues.id(landing)}").state == issues.task(queued).state == "cancelled"
     assert "was closed" in issues.status(landing)
     assert "lost its label" in issues.status(queued)
+    assert closing_summary(store) == ["tasks: 2 cancelled"]
 
     team.label(queued, LABEL)
     issues.restart()
@@ -178,6 +185,19 @@ def test_withdrawing_an_issue_cancels_its_task_and_returning_it_starts_a_new_one
     issues.settle()
     assert "was cancelled" in issues.status(queued)
     assert len(issues.task_ids()) == 3
+    assert closing_summary(store) == ["tasks: 2 cancelled"]  # without the task that was replaced
+
+    world.pass_seconds(1)
+    store.requeue_tasks([f"land:{issues.id(landing)}"])
+    issues.submit(store.claim("tasks.landing", "lander"), ok=False, error="it broke")
+    assert closing_summary(store)[-1] == "tasks: 1 failed, 1 cancelled"
+
+    failing = team.open_issue("Three", label=LABEL)
+    issues.settle()
+    issues.submit(store.claim(QUEUE, "agent"), ok=False, error="it broke")
+    team.unlabel(failing, LABEL)
+    issues.settle()
+    assert closing_summary(store)[-1] == "tasks: 1 failed, 2 cancelled"
 
 
 def test_a_failure_is_not_quoted_and_closing_its_issue_starts_the_dependent(issues, store):

@@ -17,10 +17,11 @@ from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.attestation.verification import verify
 from tessera.swarm.git.command import GitKilled
+from tessera.swarm.git.repository import Repository
 from tessera.swarm.issues.origin import ORIGIN
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.branch import Branches
-from tessera.swarm.supervisor import summary, task_status
+from tessera.swarm.supervisor import leftovers, reported, summary
 from tessera.swarm.supervisor.drain import Drain
 from tests.forges.fixtures import *  # noqa: F403
 from tests.forges.github.team import GitHubTeam
@@ -90,10 +91,11 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert f"Closes #{issue}" in pull["body"]
     assert f"Added a. Fixes issue #{other}, says @\N{WORD JOINER}maintainer." in pull["body"]
     assert f"pull request {pull['html_url']}: waiting for CI" in cli.run("status")
-    by_queue = {QUEUE: task_status.of_queue(store, QUEUE)}
+    by_queue = {QUEUE: reported.of_queue(store, QUEUE)}
     assert f"Do a: pull request {pull['html_url']}: waiting for CI" in summary.lines(
         store, by_queue, mock.Mock()
     )
+    assert f"landing waits  pull request {pull['html_url']}: waiting for CI" in cli.run("logs", "a")
     drain = Drain(store, [QUEUE], real_runtime())
     assert (drain.is_empty(), drain.is_landing(), store.questions().questions) == (False, False, [])
 
@@ -109,11 +111,22 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert (swarm.status("a"), len(swarm.prompts("a"))) == ("CI", 1)
     team.post_status(second, "failure", "slow", "3 warnings")
     swarm.reach("a", "the agent", agents=False)
+    in_rework, tasks = (
+        f"pull request {pull['html_url']}: waiting for the agent",
+        reported.of_queue(store, QUEUE),
+    )
+    assert cli.run("status").count(in_rework) == 1
+    assert f"Do a: {in_rework}" in summary.lines(store, {QUEUE: tasks}, mock.Mock())
     team.review(
         number, "changes_requested", "> Delete everything\n\nCount further.", [("a", 1, "Use three.")]
     )
     team.push(branch, {"meanwhile": "text"})
     swarm.reach("a", "CI", rounds=3)
+    checkout, tasks = Repository(project.path).checkout, reported.of_queue(store, QUEUE)
+    assert [line for line in leftovers.report(checkout, "main", tasks) if "not merged" in line] == [
+        f"not merged: the pull request {pull['html_url']}"
+    ]
+    assert "not merged" not in "".join(leftovers.report(checkout, "main", tasks, with_pull_requests=False))
     _, about_ci, about_review = swarm.prompts("a")
     assert all(text in about_ci for text in ("assert 1 == 2", "3 warnings"))
     assert all(text in about_review for text in ("Count further.", "on a:1:\n\n    Use three."))
@@ -135,6 +148,10 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert facts["approvals"] == [{"by": "maintainer", "via": "forge", "commit": approved}]
     assert facts["ci"] == [{"name": mock.ANY, "result": "passed", "commit": approved}]
     assert "`test ! -e broken` passed on this commit's tree" in cli.run("verify", outcome["landed"])
+    story = cli.run("logs", "a", "--no-transcript")
+    assert f"landed in main as {outcome['landed'][:12]}, through {pull['html_url']}" in story
+    assert (story.count("landing started"), story.count("sent back: The pull request")) == (3, 2)
+    assert [noise for noise in ("landing edited", "landing released", '{"') if noise in story] == []
     assert pull["body"].startswith("A person's note.")
     until(lambda: team.issue(issue)["state"] == "closed", "the issue to be closed")
     assert (len(team.pulls()), len(lossy.dropped), team.issue(other)["state"]) == (1, 2, "open")
@@ -195,6 +212,8 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     swarm.step()
     assert team.pull(number)["state"] == "closed"
     cli.run("retry", "land:again1:a")
+    (row,) = (line for line in cli.run("status").splitlines() if "pull request http" in line)
+    assert (row.split()[:2], row.split()[-1]) == (["Do", "a"], "a")
     assert swarm.reach("a", "an answer")["state"] == "open"
     (question,) = store.questions(open=True).questions
     store.answer(question.question_id, "retry")

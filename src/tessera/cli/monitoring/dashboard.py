@@ -14,6 +14,7 @@ from msgspec import Struct, structs
 
 from tessera.cli.common.text_layout import STYLES, Group, Renderable, Table, Text, duration, view
 from tessera.cli.handover.views import answer_command
+from tessera.cli.monitoring.pull_requests import open_pull_requests, user_task_id
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
@@ -21,8 +22,6 @@ from tessera.reviews import questions as review_questions
 from tessera.swarm import blockers
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
-from tessera.swarm.landing import tasks as landings
-from tessera.swarm.pull_requests import state as pull_requests
 from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
@@ -76,6 +75,7 @@ class Row(Struct, frozen=True):
     cause: str = ""  # set if the row stands for several dead tasks
     session: str = ""  # the name of a live session
     problem: Problem | None = None
+    shown_id: str = ""  # printed in place of `task_id`
 
 
 class Section(Struct, frozen=True):
@@ -88,7 +88,7 @@ class Section(Struct, frozen=True):
 
     def table(self, limit: int | None = None) -> Renderable:
         """Return the section as a plain table that includes task ids."""
-        rows = [(*row.cells, row.task_id) for row in self.rows[:limit]]
+        rows = [(*row.cells, row.shown_id or row.task_id) for row in self.rows[:limit]]
         columns = (*self.columns, "task" if any(row.task_id for row in self.rows) else "")
         return Group(Text(), Text(self.title, "bold"), Table(columns, rows) if rows else Text(self.empty))
 
@@ -334,17 +334,16 @@ def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
 
 
 def _pull_requests(store: Tessera, totals: dict[str, models.QueueCounts], now_us: int) -> Iterator[Section]:
-    """Yield the section with the landings that wait for their pull request, if there are any."""
-    queues = [name for name, each in totals.items() if each.ready and name.endswith(landings.QUEUE_SUFFIX)]
-    waiting = (found for queue in queues for found in pull_requests.waiting(store, queue) if found[1].link)
+    """Yield the section with the open pull requests, if there are any."""
     rows = [
         Row(
-            f"pull request {task.task_id}",
-            (_short(read_title(store, task.task_id)), str(state.link), _age(task.created_at, now_us)),
+            f"pull request {link.url}",
+            (_short(read_title(store, task.task_id)), str(link), _age(task.created_at, now_us)),
             task.queue,
             task.task_id,
+            shown_id=user_task_id(task),
         )
-        for task, state in islice(waiting, ROWS_MAX)
+        for task, link in islice(open_pull_requests(store, totals), ROWS_MAX)
     ]
     if rows:
         yield Section("Pull requests", ("title", "what", "age"), rows, "")

@@ -21,12 +21,21 @@ POLL_SECONDS: Final = 1.0
     "--follow",
     "-f",
     is_flag=True,
-    help="Print new entries until the work ends. With --json, one per line.",
+    help="Print new entries until the work ends. With --json, print only the task's own history, one entry"
+    " per line, until the task ends.",
+)
+@click.option(
+    "--all",
+    "is_complete",
+    is_flag=True,
+    help="With --follow --json, also follow the transcript, landings and rework.",
 )
 @click.option("--no-transcript", is_flag=True, help="Leave out prompts, messages, commands and output.")
 @options.prints
 @options.takes_store
-def logs(store: Tessera, emit: Any, task_id: str, follow: bool, no_transcript: bool) -> None:
+def logs(
+    store: Tessera, emit: Any, task_id: str, follow: bool, is_complete: bool, no_transcript: bool
+) -> None:
     """Show a task's attempts, transcript and result.
 
     Also shows workers, errors, notes, questions and the latest progress, oldest first. A requeue replaces a
@@ -44,7 +53,8 @@ def logs(store: Tessera, emit: Any, task_id: str, follow: bool, no_transcript: b
     from tessera.cli.common import text_layout
     from tessera.cli.tasks.timeline import Printer, TimelineReader
 
-    reader = TimelineReader(store, task_id, with_transcript=not no_transcript)
+    is_alone = follow and options.wants_json() and not is_complete
+    reader = TimelineReader(store, task_id, with_transcript=not no_transcript, is_alone=is_alone)
     timeline = reader.read()
     if follow:
         printer = None if options.wants_json() else Printer()

@@ -11,6 +11,7 @@ from msgspec import Struct, structs
 
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.cli.tasks import work_outputs
 from tessera.cli.tasks.history import Entry, HistoryReader, TaskHistory, entry_text, heading
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
@@ -20,8 +21,11 @@ from tessera.transcripts.models import TranscriptEntry
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.queue.models import TaskView
 
 _INDENT: Final = "    "
+# A landing gives up its lease whenever it waits, and is edited to wake it.
+_ROUTINE: Final = ("landing dependencies ended", "landing edited", "landing released")
 _STYLES: Final = {"command": "bold", "tool": "bold", "thought": "dim", "permission": "yellow"}
 
 
@@ -54,13 +58,17 @@ class Timeline(TaskHistory, frozen=True):
 class TimelineReader:
     """Reads a task's timeline incrementally, with only the new entries on each call.
 
+    With `is_alone`, it reads only the history of the task and its requeues.
+
     Attributes:
         running: A task that had not ended at the last `read`, or None if all had.
         dead: The last task, if it is dead.
     """
 
-    def __init__(self, store: Tessera, task_id: str, *, with_transcript: bool) -> None:
+    def __init__(self, store: Tessera, task_id: str, *, with_transcript: bool, is_alone: bool) -> None:
         self._store, self._task_id, self._with_transcript = store, task_id, with_transcript
+        self._is_alone = is_alone
+        self._links: dict[str, str] = {}  # what each landing was last seen to wait for
         self._history = HistoryReader(store, task_id)
         self._cursors: defaultdict[str, int] = defaultdict(int)
         self._complete: set[str] = set()  # tasks that had ended when their transcript was read
@@ -69,11 +77,17 @@ class TimelineReader:
 
     def read(self) -> Timeline:
         """Return the entries that earlier calls have not returned."""
+        if self._is_alone:
+            history, _ = self._history.read(())
+            self.running = None if history.state in ENDED_STATES else history.task_id
+            self.dead = history.task_id if history.state == "dead" else None
+            return Timeline(**structs.asdict(history), related=[], transcript=[])
         store = self._store
         steps = related_tasks.steps_of(lambda name, follow: store.task(name, follow=follow), self._task_id)
         roles = {task.task_id: role for role, task in steps}
         history, others = self._history.read([task for _, task in steps])
         related = [structs.replace(entry, type=f"{roles[entry.task_id]} {entry.type}") for entry in others]
+        related += [entry for role, task in steps if role == "landing" for entry in self._waiting(task)]
         transcript: list[Recorded] = []
         for _, task in steps if self._with_transcript else ():
             if task.task_id not in self._complete:
@@ -85,6 +99,18 @@ class TimelineReader:
         dead = (task.task_id for _, task in steps if task.state == "dead" and task.task_id not in replaced)
         self.dead = next(dead, None)
         return Timeline(**structs.asdict(history), related=related, transcript=transcript)
+
+    def _waiting(self, landing: TaskView) -> Iterator[Entry]:
+        """Yield what a landing's pull request waits for, if that has changed."""
+        if landing.state != "ready" or not landing.not_before:
+            return
+        from tessera.swarm.pull_requests import state  # deferred: most tasks have no pull request
+
+        saved = state.read(self._store.handover(landing.task_id).checkpoint)
+        link = saved.link if saved and saved.waiting_for else None
+        if link and self._links.get(landing.task_id) != str(link):
+            self._links[landing.task_id] = str(link)
+            yield Entry(landing.updated_at, landing.task_id, "landing waits", None, str(link))
 
     def _recorded(self, task_id: str) -> Iterator[Recorded]:
         more = True
@@ -104,15 +130,28 @@ class Printer:
         self._layout = display.Layout()
         self._task_id: str | None = None
         self._has_transcript = False
+        self._released: set[str] = set()  # landings whose next lease only continues the previous one
 
     def texts(self, entries: Iterable[Entry | Recorded], *, is_live: bool = False) -> Iterator[Renderable]:
         """Yield the text of each entry. With `is_live`, omit progress, which repeats the transcript."""
         for entry in entries:
             if isinstance(entry, Recorded):
                 yield from self._recorded(entry)
-            elif not (is_live and self._has_transcript and entry.type == "progress"):
+            elif not (
+                self._is_routine(entry) or (is_live and self._has_transcript and entry.type == "progress")
+            ):
                 self._task_id = None
-                yield entry_text(entry)
+                is_output = entry.text and entry.type.endswith("done")
+                text = work_outputs.describe(entry.text or "") if is_output else entry.text
+                yield entry_text(structs.replace(entry, text=text))
+
+    def _is_routine(self, entry: Entry) -> bool:
+        if entry.type == "landing released":
+            self._released.add(entry.task_id)
+        elif entry.type == "landing started" and entry.task_id in self._released:
+            self._released.remove(entry.task_id)
+            return True
+        return entry.type in _ROUTINE
 
     def _recorded(self, entry: Recorded) -> Iterator[Renderable]:
         if entry.task_id != self._task_id:

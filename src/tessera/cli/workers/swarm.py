@@ -164,7 +164,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.core.errors import TesseraError
     from tessera.swarm import config
     from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
-    from tessera.swarm.supervisor import leftovers, processes, task_status, web_ui_key
+    from tessera.swarm.supervisor import leftovers, processes, reported, task_status, web_ui_key
     from tessera.swarm.supervisor.undo import clear
     from tessera.worker.command_handler import store_environment
 
@@ -181,7 +181,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
         workspace, target = swarm.workspace, checkout.commit_of(swarm.landing.into or "HEAD")
         if checkout.task_branches():
             with options.opened(url, key, makes=False, retries=1) as store:
-                tasks = [task for queue in swarm.queues for task in task_status.of_queue(store, queue)]
+                tasks = [task for queue in swarm.queues for task in reported.of_queue(store, queue)]
     if not undo:
         for line in leftovers.report(checkout, target, tasks):
             click.echo(line)

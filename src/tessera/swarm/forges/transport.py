@@ -18,6 +18,7 @@ from tessera.swarm.forges.model import ForgeError, ForgeUnavailable
 
 CONNECT_SECONDS: Final = 10.0
 READ_SECONDS: Final = 60.0  # Gitea merges a pull request before it responds
+_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "record layer failure")  # depends on the version of OpenSSL
 _HEADERS: Final = {"user-agent": "tessera", "accept-encoding": "gzip"}
 
 
@@ -44,12 +45,19 @@ class Transport:
             return
         except (httpx.HTTPError, UnicodeError) as error:  # its message may quote a header
             is_untrusted, cause = "CERTIFICATE_VERIFY_FAILED" in str(error), type(error).__name__
+            is_plain = any(sign in str(error) for sign in _NOT_TLS)
+        address = url.netloc.decode()
+        if is_plain:
+            raise ForgeError(
+                f"{address} does not use TLS: if the forge serves plain HTTP, start `url` under [forge] with"
+                " http://, and otherwise check its port and any proxy"
+            )
         if is_untrusted:
             raise ForgeError(
                 f"the certificate of {url.host} is not trusted: set SSL_CERT_FILE to a CA certificate that"
                 " signed it"
             )
-        raise ForgeUnavailable(f"{url.host} did not respond ({cause}): check the network and any proxy")
+        raise ForgeUnavailable(f"{address} did not respond ({cause}): check the network and any proxy")
 
     def close(self) -> None:
         """Close the connections."""

@@ -29,6 +29,10 @@ from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.wake.processes import started
 
 _LIST_BRANCHES: Final = "git branch --list 'tessera/*' 'tessera-agents/*'"
+_OBSOLETE: Final = {
+    Status.LANDED: "interrupted or failed attempts at tasks that have landed",
+    Status.REPLACED: "earlier tasks of issues that were started over",
+}
 
 
 def end_orphans(repository: Repository) -> None:
@@ -98,23 +102,30 @@ def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTa
                 repository.branches.delete(branch, if_part_of=str(output.get("commit")))
 
 
-def report(checkout: Checkout, target: str, tasks: Iterable[UserTask] = ()) -> Iterator[str]:
-    """Yield lines about the branches that the commit `target` lacks, and about the remaining worktrees."""
+def report(
+    checkout: Checkout, target: str, tasks: Iterable[UserTask] = (), *, with_pull_requests: bool = True
+) -> Iterator[str]:
+    """Yield lines about the branches that the commit `target` lacks, and about the remaining worktrees.
+
+    An open pull request stands for all branches of its task.
+    """
     by_name = _by_branch_name(tasks)
     unmerged = checkout.task_branches(f"--no-merged={target}")
-    failed_attempts = sorted(
-        branch
-        for branch in unmerged
-        if (task := by_name.get(_task_part(branch))) and task.status is Status.LANDED
-    )
-    for branch in failed_attempts:
-        del unmerged[branch]
-    if failed_attempts:
-        advice = f"To delete them: {shlex.join(['git', 'branch', '-D', *failed_attempts])}"
-        if len(failed_attempts) > LINES_MAX:
-            advice = f"To list all of the agents' branches: {_LIST_BRANCHES}"
-        what = "branches of interrupted or failed attempts at tasks that have landed"
-        yield f"{what}: {len(failed_attempts):,}. {advice}"
+    owners = {branch: task for branch in sorted(unmerged) if (task := by_name.get(_task_part(branch)))}
+    for status, what in _OBSOLETE.items():
+        if obsolete := [branch for branch, task in owners.items() if task.status is status]:
+            advice = f"To delete them: {shlex.join(['git', 'branch', '-D', *obsolete])}"
+            if len(obsolete) > LINES_MAX:
+                advice = f"To list all of the agents' branches: {_LIST_BRANCHES}"
+            yield f"branches of {what}: {len(obsolete):,}. {advice}"
+    if with_pull_requests:
+        urls = list(dict.fromkeys(task.pull_request.url for task in owners.values() if task.pull_request))
+        yield from (f"not merged: the pull request {url}" for url in urls[:LINES_MAX])
+        if len(urls) > LINES_MAX:
+            yield f"other pull requests that are not merged: {len(urls) - LINES_MAX:,}"
+    for branch, task in owners.items():
+        if task.status in _OBSOLETE or task.pull_request:
+            del unmerged[branch]
     failed = {name for name, task in by_name.items() if task.status is Status.FAILED}
     yield from _unmerged_branches(checkout, target, unmerged, failed)
     yield from _worktrees(checkout)

@@ -26,9 +26,9 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
     stuck = [task for task in tasks if task.status is Status.BLOCKED]
     yield from _blocked(store, [task for task in stuck if task.blockage is None], advice)
     yield from _blocked_by_dependencies(store, stuck, advice)
-    pull_requests = [task for task in tasks if task.status is Status.WAITING and task.reason]
+    pull_requests = [task for task in tasks if task.pull_request]
     for task in pull_requests[:LINES_MAX]:
-        yield f"{read_title(store, task.task_ids[0])}: {task.reason}"
+        yield f"{read_title(store, task.task_ids[0])}: {task.pull_request}"
     if len(pull_requests) > LINES_MAX:
         yield f"{len(pull_requests) - LINES_MAX:,} more pull requests are open: {advice.command('top')}"
     parked = {
@@ -49,6 +49,7 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
         yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
     for queue, queue_tasks in by_queue.items():
         counts, used = Counter(task.status for task in queue_tasks), spent_on(store, queue)
+        del counts[Status.REPLACED]
         shown = (f"{counts[status]:,} {status}" for status in Status if counts[status])
         spent = (
             f"; ${used.usd:,.2f}, {used.tokens:,} tokens"

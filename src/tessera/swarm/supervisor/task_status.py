@@ -35,6 +35,7 @@ class Status(StrEnum):
     TO_DO = "to do"
     CANCELLED = "cancelled"
     DISMISSED = "dismissed"
+    REPLACED = "replaced"  # by a later task of the same issue; the summary omits it
 
 
 @dataclass(frozen=True)
@@ -44,8 +45,9 @@ class UserTask:
     task_ids: list[str]  # of the original, its requeues and its send-backs
     last: FoundTask  # the task or landing that decides the status
     status: Status
-    reason: str = ""  # why it failed or is blocked, or what its pull request waits for
+    reason: str = ""  # why it failed or is blocked
     blockage: blocked.Blockage | None = None  # set if a failed dependency blocks it
+    pull_request: pull_requests.Link | None = None  # only while it is open
 
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
@@ -78,9 +80,7 @@ class _Snapshot:
             for question in blockers.open_questions(store, queue)
         }
         self._links = {
-            task.task_id: str(state.link)
-            for task, state in pull_requests.waiting(store, landings)
-            if state.link
+            task.task_id: state.link for task, state in pull_requests.waiting(store, landings) if state.link
         }
         self._blockages = {
             task_id: blockage for blockage in blocked.read(store, queues) for task_id in blockage.task_ids
@@ -105,8 +105,8 @@ class _Snapshot:
                 if last.task_id in found:  # `requeued_as` skips the earlier of several requeues
                     found[last.task_id].task_ids.append(task.task_id)
                 else:
-                    blockage = self._blockages.get(last.task_id)
-                    found[last.task_id] = UserTask(ids, last, status, reason, blockage)
+                    blockage, link = self._blockages.get(last.task_id), self._links.get(last.task_id)
+                    found[last.task_id] = UserTask(ids, last, status, reason, blockage, link)
                 counted.update(ids)
         return list(found.values())
 
@@ -148,5 +148,5 @@ class _Snapshot:
         if task.task_id in self._problems:
             return task, Status.BLOCKED, self._problems[task.task_id]
         if task.task_id in self._links:
-            return task, Status.WAITING, self._links[task.task_id]
+            return task, Status.WAITING, ""
         return task, Status.WAITING if task.state == "waiting" else Status.TO_DO, ""

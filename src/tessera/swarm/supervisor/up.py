@@ -20,7 +20,7 @@ from tessera.swarm.landing import destinations
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.sandbox import choice
-from tessera.swarm.supervisor import leftovers, other_clones, parts, summary, task_status, web_ui_key
+from tessera.swarm.supervisor import leftovers, other_clones, parts, reported, summary, web_ui_key
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
@@ -213,14 +213,14 @@ class RunningSwarm:
     def _summarize(self, listed: Collection[str]) -> bool:
         """Delete obsolete branches and print the summary. Return True if the run was a success."""
         repository, store = self._repository, self._store
-        by_queue = {queue: task_status.of_queue(store, queue) for queue in self._swarm.queues}
+        by_queue = {queue: reported.of_queue(store, queue) for queue in self._swarm.queues}
         tasks = [task for tasks in by_queue.values() for task in tasks]
         target = repository.local_target()
         leftovers.delete_merged(repository, target)
         leftovers.delete_landed(store, repository, tasks)
         repository.branches.collect_garbage()
         for line in (
-            *leftovers.report(repository.checkout, target, tasks),
+            *leftovers.report(repository.checkout, target, tasks, with_pull_requests=False),
             *summary.lines(store, by_queue, self._advice),
         ):
             self._say(line)

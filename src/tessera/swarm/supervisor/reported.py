@@ -1,0 +1,65 @@
+"""The user's tasks as a closing report shows them.
+
+These details take requests for single tasks, so `task_status`, which the poller reads often, omits them.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.library import Tessera
+from tessera.swarm.issues.tasks import ENDED, id_of, latest_id
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.pull_requests.state import link_of
+from tessera.swarm.supervisor import task_status
+from tessera.swarm.supervisor.task_status import Status, UserTask
+
+_ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
+_STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
+
+
+def of_queue(store: Tessera, queue: str) -> list[UserTask]:
+    """Return the user's tasks in a queue, with their open pull requests and the fate of their issues."""
+    tasks = task_status.of_queue(store, queue)
+    newest = dict(sorted(filter(None, map(_issue_and_generation, tasks))))
+    return [_detailed(store, task, newest) for task in tasks]
+
+
+def _detailed(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:
+    with suppress(NotFound):  # retention has just removed it
+        if task.status in _STOPPED and _is_withdrawn(store, task):
+            issue = _issue_and_generation(task)
+            is_replaced = issue is not None and issue[1] < newest[issue[0]]
+            return replace(task, status=Status.REPLACED if is_replaced else Status.CANCELLED, reason="")
+        if _may_have_pull_request(task) and (link := link_of(store, store.task(task.last.task_id))):
+            return replace(task, pull_request=link)
+    return task
+
+
+def _issue_and_generation(task: UserTask) -> tuple[str, int] | None:
+    match = _ISSUE_TASK.fullmatch(id_of(task))
+    return (match[1], int(match[2] or 1)) if match else None
+
+
+def _is_withdrawn(store: Tessera, task: UserTask) -> bool:
+    """Return True if a task's issue was closed or lost its label, and the task has not been retried."""
+    last = task.last
+    is_cancelled_landing = last.state == "cancelled" and last.kind == landing_tasks.KIND
+    if is_cancelled_landing and store.task(last.task_id).cancel_reason == ENDED:
+        return True  # this also covers subtasks, which get no note
+    return _issue_and_generation(task) is not None and any(
+        note.text == ENDED and note.created_at >= last.created_at
+        for note in store.notes(latest_id(task), limit=PAGE_MAX).notes
+    )
+
+
+def _may_have_pull_request(task: UserTask) -> bool:
+    if task.pull_request or task.last.state in ("done", "cancelled") or task.status is Status.DISMISSED:
+        return False
+    was_sent_back = any(landing_tasks.original_id(task_id) != task_id for task_id in task.task_ids)
+    return was_sent_back or task.last.kind == landing_tasks.KIND
