@@ -92,3 +92,8 @@ def test_current_span_takes_precedence(store: Tessera) -> None:
 def test_zero_ids_are_ignored_and_later_versions_are_accepted(text: str, expected: str | None) -> None:
     """All-zero ids and version ff are ignored. For later versions, the first four fields are used."""
     assert trace_context.well_formed(text) == expected
+
+
+def test_a_partly_imported_opentelemetry_provides_no_context(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(trace, "get_current_span")
+    assert trace_context.current() is None

@@ -604,6 +604,7 @@ def test_a_reviewer_that_was_added_later_sends_work_back_to_the_same_pull_reques
     assert (len(swarm.team.pulls()), len(reviewer.prompts)) == (1, 2)
 
 
+@long_only
 def test_missing_ci_is_reported_early(
     swarm: ForgeSwarm, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:

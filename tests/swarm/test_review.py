@@ -373,6 +373,7 @@ def test_up_checks_the_reviewer_first(project: Project, cli: InProcess) -> None:
     assert "set its `program` or `command`" in cli.run("up", "--drain", code=1)
 
 
+@long_only
 def test_the_notice_says_why_a_person_has_to_decide(project: Project, swarm: Swarm, tmp_path: Path) -> None:
     Reviewer(swarm, tmp_path, *["echo APPROVE"] * 3)
     finish(project, {"one": {"a": "text"}})

@@ -22,9 +22,10 @@ _inherited: ContextVar[str | None] = ContextVar("tessera_traceparent", default=N
 
 def current() -> str | None:
     """Return the current trace context as a `traceparent` value, or None if there is none."""
-    opentelemetry = sys.modules.get("opentelemetry.trace")
-    if opentelemetry is not None:
-        found = of_span(opentelemetry.get_current_span())
+    # The function is missing while another thread is still importing the module.
+    get_current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
+    if get_current_span is not None:
+        found = of_span(get_current_span())
         if found is not None:
             return found
     return _inherited.get()
