@@ -1,7 +1,7 @@
 """Apply `[review]` to work that may already have a pull request.
 
 The review runs on every lease, because the settings can change while a pull request is open. It saves its
-verdicts, so nobody is asked twice.
+verdicts, so no review is repeated.
 """
 
 from __future__ import annotations
