@@ -119,14 +119,11 @@ def test_expired_leases_are_counted(bench: Bench) -> None:
     for _ in range(40):
         bench.enqueue(queue)
     assert bench.counts(queue) == {"ready": 40}
-    bench.claim(queue)
-    for _ in range(39):
-        bench.client.claim(queue, "silent")
+    assert len(bench.client.claim_batch(queue, "silent", 40)) == 40  # at once, so that none expires meanwhile
     bench.pass_seconds(PAST_SHORT)
     bench.client.reap()
     assert bench.counts(queue) == {"ready": 40}
-    for _ in range(20):
-        bench.client.claim(queue, "silent")
+    assert len(bench.client.claim_batch(queue, "silent", 20)) == 20
     bench.pass_seconds(PAST_SHORT)
     bench.client.reap()
     assert bench.counts(queue) == {"ready": 20, "dead": 20}
