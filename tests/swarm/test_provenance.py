@@ -110,11 +110,11 @@ def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origi
         output = cli.run("verify", "HEAD", code=1)
         assert f"signed by the untrusted key {key}" in output
         (path / "keys.txt").write_text(f"# The team\n{key} laptop\n")
-        assert "anyone who can push can change it" in cli.run("verify", "HEAD", "--key", "keys.txt")
+        assert "anyone who can push can change it" in cli.run("verify", "HEAD", "--trust", "keys.txt")
         (advice,) = advice_in(output)
         git(*advice.split()[1:])
         assert "pinned in the local git config" in cli.run("verify", "HEAD")
-        assert "untrusted" in cli.run("verify", "HEAD", "--key", dsse.public_key(bytes(32)), code=1)
+        assert "untrusted" in cli.run("verify", "HEAD", "--trust", dsse.public_key(bytes(32)), code=1)
         assert json.loads(cli.run("verify", "HEAD~..HEAD", "--json"))["ok"]
         assert "names no commit" in cli.run("verify", "HEAD..HEAD", code=1)
         git("branch", "--remotes", "--delete", f"origin/{archive.BRANCH}")

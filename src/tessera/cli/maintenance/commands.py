@@ -50,7 +50,7 @@ def _existing(url: str) -> Iterator[Tessera]:
 @click.command()
 @click.argument("commit", required=False)
 @click.option(
-    "--key",
+    "--trust",
     "keys",
     multiple=True,
     metavar="KEY|FILE",
@@ -83,7 +83,7 @@ def verify(
     \b
     Example:
       tessera verify --json
-      tessera verify v1.0..main --key team-keys.txt
+      tessera verify v1.0..main --trust team-keys.txt
     """
     if commit is not None:
         from tessera.cli.maintenance import provenance
@@ -95,7 +95,7 @@ def verify(
         is_ok = provenance.verify(commit, keys, url if compares else None, emit)
         raise click.exceptions.Exit(0 if is_ok else 1)
     if keys or receipts:
-        raise click.UsageError("--key and --receipts need a commit, as in: tessera verify HEAD")
+        raise click.UsageError("--trust and --receipts need a commit, as in: tessera verify HEAD")
     with _existing(url) as store, progress() as on_progress:
         verified = store.verify(tell=on_progress, roots=[file.read() for file in roots])
     emit(verified)

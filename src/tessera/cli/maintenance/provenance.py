@@ -32,7 +32,7 @@ def signing_key(emit: options.Body, rotate: bool) -> None:
     """Print the public key with which this machine signs landings.
 
     The key is created on first use. To trust it in another clone, run `git config --add tessera.trustedKey
-    KEY` there, or pass it to `tessera verify --key`.
+    KEY` there, or pass it to `tessera verify --trust`.
 
     \b
     Example:

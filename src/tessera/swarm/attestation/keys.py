@@ -73,14 +73,14 @@ def trusted(git: Git, given: Sequence[str]) -> dict[str, str]:
 
 def _given(git: Git, entry: str) -> dict[str, str]:
     if dsse.PUBLIC_KEY.fullmatch(entry):
-        return {entry: "given with --key"}
+        return {entry: "given with --trust"}
     try:
         found = _first_words(Path(entry).read_text(encoding="utf-8-sig", errors="replace"))
     except OSError:
         found = []
     if not found or not all(map(dsse.PUBLIC_KEY.fullmatch, found)):
         raise InvalidRequest(
-            "--key needs a public key, or a file with one on each line. `tessera signing-key` prints it"
+            "--trust needs a public key, or a file with one on each line. `tessera signing-key` prints it"
         )
     root = git.text("rev-parse", "--show-toplevel", exit_codes=(0, 128))
     file = Path(entry).absolute()

@@ -78,7 +78,7 @@ def verify(
             verdicts = verifier.verify_all(commits)
     except (GitError, FileNotFoundError) as error:
         raise InvalidRequest(f"cannot verify {revision} in {directory}: {error}") from None
-    pin = "add it to --key:" if given_keys else f"trust it: git config --add {keys.SETTING}"
+    pin = "add it to --trust:" if given_keys else f"trust it: git config --add {keys.SETTING}"
     advice = [
         f"if `tessera signing-key` prints this key on a machine that lands your work, {pin} {key}"
         for key in sorted(verifier.signers - trusted.keys())
