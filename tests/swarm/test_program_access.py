@@ -175,13 +175,17 @@ def test_a_refreshed_login_reaches_the_user_and_other_agents(workspaces, home):
 
 def test_a_plain_command_that_runs_a_known_program_gets_its_key_and_login(project, home, monkeypatch):
     write(home / ".codex/auth.json", '{"tokens": {"access_token": "the-login"}}')
-    write(home / "bin/codex", "#!/bin/sh\necho $OPENAI_API_KEY $(cat $CODEX_HOME/auth.json)").chmod(0o755)
+    script = "#!/bin/sh\necho $OPENAI_API_KEY $(cat $CODEX_HOME/auth.json) | tee seen"
+    write(home / "bin/codex", script).chmod(0o755)
     monkeypatch.setenv("PATH", f"{home}/bin:{os.environ['PATH']}")
     monkeypatch.setenv("OPENAI_API_KEY", "the-key")
     project.task("a", "Reply.")
     with draining(project, config.Agents(command="codex exec"), sandbox=config.Sandbox()):
         pass
-    assert project.outputs("a")[0]["answer"] == 'the-key { "tokens": { "access_token": "the-login" } }'
+    (output,) = project.outputs("a")
+    seen = project.git("show", f"{output['commit']}:seen")
+    assert seen.strip() == 'the-key { "tokens": { "access_token": "the-login" } }'
+    assert output["answer"] == '[redacted] { "tokens": { "access_token": "[redacted]" } }'
 
 
 def test_personal_instructions_stay_readable_while_other_tasks_start(project, workspaces):
