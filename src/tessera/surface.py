@@ -162,6 +162,10 @@ _ROWS: tuple[Row, ...] = (
         urgent=True, tool="core",
     ),
     Row(
+        "queue.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended", "/v1/tasks/heartbeat-batch", _HOLDER,
+        "heartbeat-batch", urgent=True,
+    ),
+    Row(
         "queue.read_lease.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}", _HOLDER,
         "read-lease", "GET",
     ),
@@ -172,6 +176,11 @@ _ROWS: tuple[Row, ...] = (
     Row(
         "queue.submit.submit_batch", "SubmitBatch", "Submitted", "/v1/tasks/submit-batch", _HOLDER,
         "submit-batch",
+    ),
+    Row(
+        "schedules.claim.submit_and_claim", "SubmitAndClaim", "SubmittedAndClaimed",
+        "/v1/tasks/submit-and-claim", "the key that claimed; for new leases, the permissions of `claim`",
+        "submit-batch --claim", header=_IDEMPOTENCY, many="schedules.claim.submits_and_claims",
     ),
     Row(
         "queue.split.split", "Split", "Children", "/v1/tasks/split",

@@ -11,7 +11,7 @@ from msgspec.structs import asdict
 from tessera import models
 from tessera.core import limits
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import InvalidRequest, TesseraError, from_problem
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.loggers import logger
 from tessera.core.names import OCTETS
 from tessera.library.blobs import _joined, _range
@@ -19,7 +19,8 @@ from tessera.library.json_to_python import with_values
 from tessera.library.lite import _without_unset
 from tessera.library.queue_results import QueueResults, result_of
 from tessera.library.recall import _split_ref
-from tessera.library.tessera import _listed, _only_set, _queue_field
+from tessera.library.receipts_and_leases import ReceiptsAndLeases
+from tessera.library.tessera import _listed, _only_set, _queue_field, _with_errors
 from tessera.library.triage import _batches, _listed_ids
 from tessera.library.typed_arguments import (
     GrantFields,
@@ -550,6 +551,20 @@ class AsyncVerbs:
             **_only_set(renew=renew),
         )
 
+    async def heartbeat_batch(
+        self, heartbeats: Iterable[Mapping[str, Any]]
+    ) -> list[models.Lease | TesseraError]:
+        """Extend up to 100 leases. Each heartbeat succeeds or fails independently.
+
+        Args:
+            heartbeats: One dict per lease, with the arguments of `heartbeat`.
+
+        Returns:
+            A lease or a `TesseraError` for each heartbeat, in the order given. These errors are returned, not
+            raised.
+        """
+        return _with_errors((await self._call("heartbeat_batch", heartbeats=_listed(heartbeats))).results)
+
     async def submit(
         self,
         task_id: str,
@@ -605,8 +620,53 @@ class AsyncVerbs:
             A receipt or a `TesseraError` for each result, in the order given. These errors are returned, not
             raised.
         """
-        results = (await self._call("submit_batch", submits=_listed(submits))).results
-        return [from_problem(result) if isinstance(result, dict) else result for result in results]
+        return _with_errors((await self._call("submit_batch", submits=_listed(submits))).results)
+
+    async def submit_and_claim(
+        self,
+        submits: Iterable[Mapping[str, Any]],
+        queue: str | Iterable[str],
+        worker: str,
+        limit: int,
+        kinds: Iterable[str] | None = None,
+        effect_classes: Iterable[str] | None = None,
+        *,
+        idempotency_key: str | None = None,
+        handover: bool = False,
+    ) -> ReceiptsAndLeases:
+        """Submit up to 100 results and lease the next tasks, in one request and one commit.
+
+        The submits stand whatever happens to the claim, which never waits and raises no error.
+
+        Args:
+            submits: One dict per result, with the arguments of `submit`.
+            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            worker: The worker's name, which is recorded in the leases and the event log.
+            limit: The maximum number of tasks to lease, from 1 to 100.
+            kinds: Claim only tasks of these kinds.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
+                permits.
+            idempotency_key: Makes the claim safe to repeat: the same key returns the leases from the first
+                request, except any that have ended. `claim_batch` accepts the same key.
+            handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+
+        Returns:
+            A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
+            `claim_batch` after `retry_after_seconds`.
+        """
+        response = await self._call(
+            "submit_and_claim",
+            submits=_listed(submits),
+            worker=worker,
+            limit=limit,
+            kinds=_listed(kinds),
+            effect_classes=_listed(effect_classes),
+            idempotency_key=idempotency_key,
+            **_queue_field(queue),
+            **_only_set(handover=handover),
+        )
+        results = _with_errors(response.results)
+        return ReceiptsAndLeases(results, response.leases, response.retry_after_seconds)
 
     async def split(
         self, task_id: str, fencing_token: int, children: Iterable[Mapping[str, Any]]

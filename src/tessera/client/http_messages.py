@@ -12,6 +12,7 @@ import os
 import re
 from collections.abc import Callable, Mapping
 from functools import cache
+from types import GenericAlias
 from typing import Any, BinaryIO, Final
 from urllib.parse import quote, urlsplit
 
@@ -197,7 +198,7 @@ class Wire:
             headers["Traceparent"] = traceparent
         if row.header is not None and row.header in fields:
             headers[_HEADER_NAMES[row.header]] = _in_header(row, document, fields.pop(row.header))
-        elif row.waits and row.header is not None:
+        elif (row.waits and row.header is not None) or row.name == "submit_and_claim":
             # With an idempotency key, a retried claim returns the lease that the first request obtained.
             headers[_HEADER_NAMES["idempotency_key"]] = self._runtime.new_id("claim:")
         return headers
@@ -329,13 +330,34 @@ def _read(content: bytes, model: type[Model]) -> Model:
 
 
 def _read_submitted(content: bytes, _model: type[Model]) -> Model:
-    """Decode the response to `submit_batch`.
+    return models.Submitted(_read_entries(_members(content)["results"], models.Receipt))
 
-    Each item is either a receipt or an error. Only a receipt has a `sha256` field.
-    """
-    decoded = msgspec.json.decode(content, type=dict[str, list[dict[str, Any]]])["results"]
-    return models.Submitted(
-        [msgspec.convert(result, models.Receipt) if "sha256" in result else result for result in decoded]
+
+def _read_entries(results: Raw, model: type[Model]) -> list[Any]:
+    """Decode a list in which each entry is either a `model` or a problem document."""
+    try:
+        return msgspec.json.decode(results, type=GenericAlias(list, model))
+    except msgspec.ValidationError:  # at least one entry is a problem document
+        entries = msgspec.json.decode(results, type=list[Raw])
+    return [
+        msgspec.json.decode(entry, type=dict if "code" in _members(entry) else model) for entry in entries
+    ]
+
+
+def _members(document: bytes | Raw) -> dict[str, Raw]:
+    return msgspec.json.decode(document, type=dict[str, Raw])
+
+
+def _read_extended(content: bytes, _model: type[Model]) -> Model:
+    return models.Extended(_read_entries(_members(content)["results"], models.Lease))
+
+
+def _read_submitted_and_claimed(content: bytes, _model: type[Model]) -> Model:
+    members = _members(content)
+    return models.SubmittedAndClaimed(
+        _read_entries(members["results"], models.Receipt),
+        msgspec.json.decode(members["leases"], type=list[models.Lease]),
+        msgspec.json.decode(members["retry_after_seconds"], type=int),
     )
 
 
@@ -355,6 +377,8 @@ def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
 # Keyed by the response model's name, so that only the models in use are imported.
 _READERS: Final[dict[str, Callable[[bytes, type[Model]], Model]]] = {
     "Submitted": _read_submitted,
+    "SubmittedAndClaimed": _read_submitted_and_claimed,
+    "Extended": _read_extended,
     "Claimed": lambda content, _: msgspec.json.decode(content, type=models.ClaimAnswer),
 }
 

@@ -20,6 +20,7 @@ IDEMPOTENT: Final = frozenset(
         "update_job", "revoke_key", "define_schedule", "put_blob", "define_bucket", "define_workspace",
         "define_role",
         "assign_queue", "define_agent", "claim_next", "claim_task", "recover_claims", "append_transcript",
+        "heartbeat_batch",
     }
 )  # fmt: skip
 
@@ -61,7 +62,7 @@ def repeatable(row: Row, fields: Mapping[str, Raw]) -> bool:
         return "task_id" in fields
     if row.name == "enqueue_batch":
         return _each_has(fields, "tasks", "task_id")
-    if row.name == "submit_batch":
+    if row.name in ("submit_batch", "submit_and_claim"):
         return _each_has(fields, "submits", "idempotency_key")
     return row.header == "idempotency_key" and row.header in fields
 

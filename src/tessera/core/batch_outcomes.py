@@ -16,6 +16,11 @@ def result_or_error(function: Callable[..., Any], *args: Any) -> Any:
         return error
 
 
+def with_problems(outcomes: Sequence[Any]) -> list[Any]:
+    """Return the outcomes, with each `TesseraError` replaced by its problem document."""
+    return [item.problem() if isinstance(item, TesseraError) else item for item in outcomes]
+
+
 def only(outcomes: Sequence[Any]) -> Any:
     """Return the single item in `outcomes`, or raise it if it is a `TesseraError`."""
     (outcome,) = outcomes

@@ -95,6 +95,29 @@ class _ClaimGroup(Struct):
     last_checked: tuple[tuple[object, ...], Sources] | None = None  # lets a repeated request skip its checks
 
 
+class PlannedClaims(Struct, frozen=True):
+    """Claims that are decided but not written yet."""
+
+    requests: Sequence[tuple[Caller, Claim]]
+    outcomes: list[list[Assignment] | list[Lease] | Empty | TesseraError]
+    assignments: Assignments
+    capacity: LimitCapacity
+
+    def write(self, tx: Transaction, runtime: Runtime) -> None:
+        """Write the new leases and the usage of limits."""
+        if self.assignments.all:
+            _write(tx, self.assignments.all)
+        self.capacity.write()
+        runtime.reach("claim.written")
+
+    def responses(self) -> list[Lease | Leases | Empty | TesseraError]:
+        """Return the result or error of each claim."""
+        return [
+            _response(request, outcome) if isinstance(outcome, list) else outcome
+            for (_, request), outcome in zip(self.requests, self.outcomes, strict=True)
+        ]
+
+
 def lease_tasks(
     tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]], schedules: ScheduleHooks
 ) -> list[Lease | Leases | Empty | TesseraError]:
@@ -102,19 +125,29 @@ def lease_tasks(
 
     Each claim gets the same result or error as if it had run in a separate transaction.
     """
+    planned = plan(tx, runtime, requests, schedules)
+    planned.write(tx, runtime)
+    return planned.responses()
+
+
+def plan(
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]], schedules: ScheduleHooks
+) -> PlannedClaims:
+    """Decide the outcome of each claim, without writing anything."""
     capacity, assignments = LimitCapacity(tx), Assignments()
     group = _ClaimGroup(schedules, CandidateTasks(tx, requests, capacity), assignments)
     outcomes = [result_or_error(_decide, tx, runtime, caller, request, group) for caller, request in requests]
     runtime.reach("claim.read")
+    return PlannedClaims(requests, outcomes, assignments, capacity)
 
-    if assignments.all:
-        _write(tx, assignments.all)
-    capacity.write()
-    runtime.reach("claim.written")
-    return [
-        _response(request, outcome) if isinstance(outcome, list) else outcome
-        for (_, request), outcome in zip(requests, outcomes, strict=True)
-    ]
+
+def repeated(tx: Transaction, caller: Caller, request: ClaimBatch) -> Leases | None:
+    """Return the live leases that were claimed with the request's idempotency key, or None."""
+    if (key := request.idempotency_key) is None:
+        return None
+    queues, _ = _permitted_sources(tx, caller, request)
+    existing = _existing_leases(tx, caller, request, queues, key, Assignments())
+    return Leases(leases=existing) if existing else None
 
 
 def _decide(
@@ -161,14 +194,19 @@ def _checked_sources(
 
     Raise `Overdue` if one of the queues has overdue work, such as an expired lease.
     """
+    queues, filters = _permitted_sources(tx, caller, request)
+    for queue in queues:
+        overdue.require_none(tx, queue)
+        schedules.require_current(tx, runtime, queue.queue)
+    return queues, filters
+
+
+def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sources:
     queues = [tasks.get_queue(tx, caller, name) for name in _queue_names(request)]
     for queue in queues:
         grants.require_queue_access(caller, queue.name)
         grants.reject_workspace_queue(queue.workspace_id)
     kinds, effects = grants.may_claim(caller, request)
-    for queue in queues:
-        overdue.require_none(tx, queue)
-        schedules.require_current(tx, runtime, queue.queue)
     return queues, (_json_or_none(kinds), _json_or_none(effects))
 
 

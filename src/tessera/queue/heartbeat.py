@@ -1,21 +1,36 @@
-"""The `heartbeat` operation, which extends or renews a lease."""
+"""The `heartbeat` and `heartbeat_batch` operations, which extend or renew leases."""
 
 from __future__ import annotations
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
+from tessera.core.batch_outcomes import with_problems
 from tessera.core.canonical_json import canonical
-from tessera.core.errors import Forbidden
+from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, PROGRESS_BYTES_MAX
 from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.queue import cancelled_jobs, event_log, handover, leases, tasks, transitions
-from tessera.queue.models import Heartbeat, Lease
-from tessera.queue.rows import TaskRow
-from tessera.storage.port import Transaction
+from tessera.queue.models import Extended, Heartbeat, HeartbeatBatch, Lease
+from tessera.queue.rows import ProgressRow, QueueRow, TaskRow
+from tessera.storage.port import Overdue, OverdueStep, Transaction
+
+_TWICE = "task_id: an earlier heartbeat in this batch extends the same lease; send one per task"
+
+
+class _Planned(Struct, frozen=True):
+    """An accepted heartbeat that is not written yet."""
+
+    queue: QueueRow
+    before: TaskRow
+    after: TaskRow
+    contents: leases.Contents
+    progress: ProgressRow | None
+    renews: bool
+    has_jobs: bool  # running model jobs must move to the renewed lease
 
 
 def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartbeat) -> Lease:
@@ -25,6 +40,39 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartb
     token and a full duration. The old token is then rejected, and no failure is counted. If the response to a
     renewal is lost, repeating the request with the old token returns the new lease.
     """
+    planned = _plan(tx, caller, request)
+    runtime.reach("heartbeat.read")
+
+    lease = _write(tx, caller, planned)
+    runtime.reach("heartbeat.written")
+    return lease
+
+
+def heartbeat_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: HeartbeatBatch) -> Extended:
+    """Extend several leases. A rejected heartbeat does not affect the others."""
+    outcomes: list[_Planned | TesseraError] = []
+    lapsed: list[OverdueStep] = []
+    accepted: set[str] = set()
+    for entry in request.heartbeats:
+        try:
+            planned = _plan(tx, caller, entry)
+        except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
+            lapsed.append(overdue.settle)
+        except TesseraError as error:
+            outcomes.append(error)
+        else:
+            outcomes.append(InvalidRequest(_TWICE) if entry.task_id in accepted else planned)
+            accepted.add(entry.task_id)
+    if lapsed:
+        raise Overdue(*lapsed)
+    runtime.reach("heartbeat.read")
+
+    results = [_write(tx, caller, each) if isinstance(each, _Planned) else each for each in outcomes]
+    runtime.reach("heartbeat.written")
+    return Extended(results=with_problems(results))
+
+
+def _plan(tx: Transaction, caller: Caller, request: Heartbeat) -> _Planned:
     text_sizes.check_text_size(request.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
     if request.checkpoint != NULL:
@@ -41,18 +89,20 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartb
         progress = handover.updated_progress(tx, task, request.progress, request.fraction, checkpoint)
         progress = structs.replace(progress, fencing_token=after.fencing_token)
     running = cancelled_jobs.running(tx, [task.serial]) if renews else {}
-    runtime.reach("heartbeat.read")
+    return _Planned(queue, task, after, contents, progress, renews, bool(running))
 
-    if renews:
-        tasks.renew(tx, task, after, caller.key_id)
-        if running:
-            tx.write("renew_jobs", serial=task.serial, fencing_token=after.fencing_token)
+
+def _write(tx: Transaction, caller: Caller, planned: _Planned) -> Lease:
+    after = planned.after
+    if planned.renews:
+        tasks.renew(tx, planned.before, after, caller.key_id)
+        if planned.has_jobs:
+            tx.write("renew_jobs", serial=after.serial, fencing_token=after.fencing_token)
     else:
         _extend(tx, after, caller)
-    if progress is not None:
-        tx.save("save_progress", progress)
-    runtime.reach("heartbeat.written")
-    return leases.shown(queue, after, contents)
+    if planned.progress is not None:
+        tx.save("save_progress", planned.progress)
+    return leases.shown(planned.queue, after, planned.contents)
 
 
 def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:

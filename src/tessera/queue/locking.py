@@ -9,20 +9,23 @@ from tessera.queue.rows import Descendant, NamedTask, ResultRow, TaskRow
 from tessera.storage.hints import Hints, Locks
 
 _CLAIMS = ("claim", "claim_batch")
-_SUBMITS = ("submit", "submit_batch")
+_SUBMITS = ("submit", "submit_batch", "submit_and_claim")
+_HEARTBEATS = ("heartbeat", "heartbeat_batch")
 # Claims and lease holders get separate threads, so that a burst of claims cannot make a lease expire.
-_POOLS = dict.fromkeys(_CLAIMS, "claiming") | dict.fromkeys(("heartbeat", *_SUBMITS), "holding")
+_POOLS = dict.fromkeys(_CLAIMS, "claiming") | dict.fromkeys((*_HEARTBEATS, *_SUBMITS), "holding")
+_LISTS = ("submits", "heartbeats", "tasks")  # the request fields whose entries name tasks
 _CANDIDATES = frozenset({"next_ready", "next_ready_in_lanes", "next_grouped", "first_in_groups"})
 _SKIP_CHECKS = frozenset({"passed_over", "passed_over_in_lanes", "groups_passed_over"})
 
 
 def _add_locks(locks: Locks, operation: str, request: Any) -> None:
     """Add the locks for the tasks that a request names."""
-    if operation in _CLAIMS and isinstance(key := getattr(request, "idempotency_key", None), str):
+    claims = operation in _CLAIMS or operation == "submit_and_claim"
+    if claims and isinstance(key := getattr(request, "idempotency_key", None), str):
         locks.claim_keys.add(key)
     if operation in ("requeue", "requeue_tasks"):  # these also lock relatives that the request does not name
         locks.requeues = True
-    parts = [request, *getattr(request, "submits", ()), *getattr(request, "tasks", ())]
+    parts = [request, *(part for name in _LISTS for part in getattr(request, name, ()))]
     ids = {part.task_id for part in parts if isinstance(getattr(part, "task_id", None), str)}
     ids.update(getattr(request, "task_ids", ()))
     if operation in ("cancel", "cancel_tasks"):

@@ -342,6 +342,12 @@ class Tasks(Answer, frozen=True):
     next: str | None
 
 
+QueueNames = Annotated[list[Name], Meta(min_length=1, max_length=limits.QUEUES_PER_CLAIM_MAX)]
+Kinds = Annotated[list[Name], Meta(max_length=limits.KINDS_PER_CLAIM_MAX)]
+EffectClasses = Annotated[list[EffectClass], Meta(max_length=len(names.EFFECT_CLASSES))]
+ClaimLimit = Annotated[int, Meta(ge=1, le=limits.CLAIMS_PER_BATCH_MAX)]
+
+
 class Claim(Model, frozen=True):
     """A worker's request to lease a task.
 
@@ -351,9 +357,9 @@ class Claim(Model, frozen=True):
 
     worker: Worker
     queue: Name | None = None
-    queues: Annotated[list[Name], Meta(min_length=1, max_length=limits.QUEUES_PER_CLAIM_MAX)] | None = None
-    kinds: Annotated[list[Name], Meta(max_length=limits.KINDS_PER_CLAIM_MAX)] | None = None
-    effect_classes: Annotated[list[EffectClass], Meta(max_length=len(names.EFFECT_CLASSES))] | None = None
+    queues: QueueNames | None = None
+    kinds: Kinds | None = None
+    effect_classes: EffectClasses | None = None
     wait_seconds: Wait = 0  # how long a service waits for a task; a local store responds immediately
     idempotency_key: IdempotencyKey | None = None
     handover: bool | None = None  # include the task's handover in the lease
@@ -362,7 +368,7 @@ class Claim(Model, frozen=True):
 class ClaimBatch(Claim, frozen=True):
     """A worker's request to lease up to `limit` tasks."""
 
-    limit: Annotated[int, Meta(ge=1, le=limits.CLAIMS_PER_BATCH_MAX)] = 1
+    limit: ClaimLimit = 1
 
 
 class Empty(Answer, frozen=True):
@@ -518,6 +524,18 @@ class Heartbeat(Model, frozen=True):
     renew: bool = False
 
 
+class HeartbeatBatch(Model, frozen=True):
+    """Several leases to extend. Each heartbeat is accepted or rejected independently."""
+
+    heartbeats: Annotated[list[Heartbeat], Meta(min_length=1, max_length=limits.HEARTBEATS_PER_BATCH_MAX)]
+
+
+class Extended(Answer, frozen=True):
+    """The lease or problem document for each entry of a batch of heartbeats, in request order."""
+
+    results: list[Lease | dict[str, Any]]
+
+
 class ReadLease(Model, frozen=True):
     """A request to read up to `length` bytes of one part of a lease, starting at offset `first`."""
 
@@ -597,6 +615,35 @@ class Submitted(Answer, frozen=True):
     """The receipt or problem document for each entry of a batch submit, in request order."""
 
     results: list[Receipt | dict[str, Any]]
+
+
+class SubmitAndClaim(Model, frozen=True):
+    """Several results to submit, and a request to lease up to `limit` tasks afterwards.
+
+    Set either `queue` or `queues`. `idempotency_key` identifies the claim; each submit has its own key.
+    """
+
+    submits: Annotated[list[Submit], Meta(min_length=1, max_length=limits.SUBMITS_PER_BATCH_MAX)]
+    worker: Worker
+    queue: Name | None = None
+    queues: QueueNames | None = None
+    kinds: Kinds | None = None
+    effect_classes: EffectClasses | None = None
+    limit: ClaimLimit = 1
+    idempotency_key: IdempotencyKey | None = None
+    handover: bool | None = None  # include each task's handover in its lease
+
+
+class SubmittedAndClaimed(Answer, frozen=True):
+    """The receipt or problem document for each submit, in request order, and the new leases.
+
+    If `leases` is empty, claim again after `retry_after_seconds`. A value of 0 means that the claim was not
+    served: `claim_batch` then leases the tasks or reports the error.
+    """
+
+    results: list[Receipt | dict[str, Any]]
+    leases: list[Lease]
+    retry_after_seconds: int
 
 
 class Result(Answer, frozen=True):

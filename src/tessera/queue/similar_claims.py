@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.access.grants import Caller
-from tessera.queue.models import Claim, ClaimBatch
+from tessera.queue.models import Claim, ClaimBatch, SubmitAndClaim
 
 
 def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
@@ -14,6 +14,20 @@ def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
         tuple(request.queues or ()),
         tuple(request.kinds or ()),
         tuple(request.effect_classes or ()),
+    )
+
+
+def claim_of(request: SubmitAndClaim) -> ClaimBatch:
+    """Return the claim that follows a request's submits."""
+    return ClaimBatch(
+        worker=request.worker,
+        queue=request.queue,
+        queues=request.queues,
+        kinds=request.kinds,
+        effect_classes=request.effect_classes,
+        idempotency_key=request.idempotency_key,
+        handover=request.handover,
+        limit=request.limit,
     )
 
 

@@ -12,7 +12,7 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core import text_sizes
-from tessera.core.batch_outcomes import only, result_or_error
+from tessera.core.batch_outcomes import only, result_or_error, with_problems
 from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, NotFound, StaleLease, TesseraError
 from tessera.core.limits import ERROR_BYTES_MAX, OUTPUT_BYTES_MAX
@@ -48,7 +48,9 @@ class SubmitGroup:
     """
 
     def __init__(self, tx: Transaction, requests: Sequence[tuple[Caller, Submit]]) -> None:
+        self.outcomes: list[Receipt | TesseraError] = []  # one per request
         self.ended: list[PlannedSubmit] = []
+        self.waiters: list[dependencies.Waiter] = []  # the tasks that wait for the ended tasks
         self.submitted: set[int] = set()  # serials of the tasks submitted so far
         task_ids, keys = [], []
         for _, request in requests:
@@ -66,30 +68,38 @@ class SubmitGroup:
         self.results[planned.result.idempotency_key] = planned.result
         self.submitted.add(planned.before.serial)
 
+    def write(self, tx: Transaction, runtime: Runtime) -> None:
+        """Write the accepted submits, and unblock the tasks that waited for them."""
+        if self.ended:
+            _write(tx, self.ended)
+            dependencies.release(tx, self.waiters)
+        runtime.reach("submit.written")
+
 
 def submits(
     tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Submit]]
 ) -> list[Receipt | TesseraError]:
     """Process several callers' submits in order. A rejected submit does not affect the others."""
+    group = plan(tx, runtime, requests)
+    group.write(tx, runtime)
+    return group.outcomes
+
+
+def plan(tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Submit]]) -> SubmitGroup:
+    """Decide the outcome of each submit, without writing anything."""
     group = SubmitGroup(tx, requests)
-    outcomes: list[Receipt | TesseraError] = []
     lapsed: list[OverdueStep] = []
     for caller, request in requests:
         try:
-            outcomes.append(result_or_error(_decide, tx, runtime, caller, request, group))
+            group.outcomes.append(result_or_error(_decide, tx, runtime, caller, request, group))
         except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
             lapsed.append(overdue.settle)
     if lapsed:
         raise Overdue(*lapsed)
-    ended = group.ended
-    waiters = dependencies.awaiting(tx, [planned.after for planned in ended if planned.after.state in ENDED])
+    finished = [planned.after for planned in group.ended if planned.after.state in ENDED]
+    group.waiters = dependencies.awaiting(tx, finished)
     runtime.reach("submit.read")
-
-    if ended:
-        _write(tx, ended)
-        dependencies.release(tx, waiters)
-    runtime.reach("submit.written")
-    return outcomes
+    return group
 
 
 def submit(tx: Transaction, runtime: Runtime, caller: Caller, request: Submit) -> Receipt:
@@ -104,9 +114,7 @@ def submit(tx: Transaction, runtime: Runtime, caller: Caller, request: Submit) -
 def submit_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: SubmitBatch) -> Submitted:
     """Submit several results in order. A rejected result does not affect the others."""
     outcomes = submits(tx, runtime, [(caller, item) for item in request.submits])
-    return Submitted(
-        results=[item.problem() if isinstance(item, TesseraError) else item for item in outcomes]
-    )
+    return Submitted(results=with_problems(outcomes))
 
 
 def _decide(

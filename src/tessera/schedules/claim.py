@@ -1,4 +1,4 @@
-"""The `claim` and `claim_batch` operations: run a queue's due schedules, then lease the queue's tasks.
+"""The operations that claim: run a queue's due schedules, then lease the queue's tasks.
 
 Every claim checks the schedules, so schedules work even without a running service. `queue/claim.py` does the
 leasing.
@@ -15,7 +15,8 @@ from tessera.core.batch_outcomes import only
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime
 from tessera.queue.claim import ScheduleHooks, lease_tasks
-from tessera.queue.models import Claim, ClaimBatch, Empty, Lease, Leases
+from tessera.queue.models import Claim, ClaimBatch, Empty, Lease, Leases, SubmitAndClaim, SubmittedAndClaimed
+from tessera.queue.submit_and_claim import submit_and_lease
 from tessera.schedules.rows import SlotClock
 from tessera.schedules.slot_clock import is_due, wall_clock
 from tessera.storage.port import Overdue, Transaction
@@ -44,6 +45,25 @@ def claims(
 ) -> list[Lease | Leases | Empty | TesseraError]:
     """Process the claims of several callers in one transaction."""
     return lease_tasks(tx, runtime, requests, _HOOKS)
+
+
+def submit_and_claim(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: SubmitAndClaim
+) -> SubmittedAndClaimed:
+    """Submit several results and lease up to `limit` tasks, in one request and one commit.
+
+    The submits stand whatever happens to the claim, which never waits and never fails. If the claim cannot be
+    served now, `leases` is empty and `retry_after_seconds` is 0: `claim_batch` then leases the tasks or
+    reports the error. Repeating the request returns the original receipts and the leases that are still live.
+    """
+    return submit_and_lease(tx, runtime, [(caller, request)], _HOOKS)[0]
+
+
+def submits_and_claims(
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, SubmitAndClaim]]
+) -> list[SubmittedAndClaimed]:
+    """Process the submits and claims of several callers in one transaction."""
+    return submit_and_lease(tx, runtime, requests, _HOOKS)
 
 
 def _require_current(tx: Transaction, runtime: Runtime, queue: int) -> None:
