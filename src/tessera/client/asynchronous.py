@@ -3,18 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, BinaryIO, Protocol, Self
+from collections.abc import Callable
+from typing import Any, BinaryIO, Final, Protocol, Self
 
+from tessera.client.async_direct_http import AsyncDirectHttp
 from tessera.client.async_verbs import AsyncVerbs
-from tessera.client.connections import Connections
-from tessera.client.http_messages import Received, Sent, Wire, key_or_none
+from tessera.client.connections import Connections, Pool
+from tessera.client.direct_http import supports
+from tessera.client.http_messages import (
+    READ_SECONDS,
+    Received,
+    Sent,
+    Wire,
+    closed_error,
+    connect_error,
+    key_or_none,
+)
 from tessera.client.retries import RETRIES, RetryPolicy
-from tessera.core.errors import TesseraError, Unavailable
+from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.proxies import proxy_for
 from tessera.core.runtime import Runtime, real_runtime
 
-if TYPE_CHECKING:  # httpx is slow to load, and a worker on a local store needs only `AsyncTessera`
-    import httpx
+CONNECTIONS_MAX: Final = 1_000  # each long-polling claim holds one
 
 
 class AsyncTransport(Protocol):
@@ -68,6 +78,51 @@ class AsyncTessera(AsyncVerbs):
         await self.close()
 
 
+class AsyncHttp(Pool, Protocol):
+    """A pool of HTTP connections to a service, for asyncio."""
+
+    async def exchange(self, sent: Sent) -> Received:
+        """Send a request and return the response. Raise `TesseraError` if no response arrives."""
+
+    async def close(self) -> None:
+        """Close the connections, which fails the requests in progress."""
+
+
+class LimitedHttp:
+    """A pool in which requests beyond `CONNECTIONS_MAX` wait for a connection, in order of arrival."""
+
+    def __init__(self, url: str, http: AsyncHttp) -> None:
+        self._url = url
+        self._http = http
+        self._free = asyncio.Semaphore(CONNECTIONS_MAX)
+
+    @property
+    def is_closed(self) -> bool:
+        """True if the pool has been closed."""
+        return self._http.is_closed
+
+    async def exchange(self, sent: Sent) -> Received:
+        """Send a request and return the response. Raise `TesseraError` if no response arrives."""
+        if self._free.locked():
+            try:
+                async with asyncio.timeout(READ_SECONDS + sent.waits_seconds):
+                    await self._free.acquire()
+            except TimeoutError as error:
+                raise connect_error(self._url, "PoolTimeout", error) from error
+        else:
+            await self._free.acquire()
+        try:
+            if self._http.is_closed:
+                raise closed_error()
+            return await self._http.exchange(sent)
+        finally:
+            self._free.release()
+
+    async def close(self) -> None:
+        """Close the connections, which fails the requests in progress."""
+        await self._http.close()
+
+
 class AsyncHttpTransport:
     """The async HTTP transport to one service, with one API key.
 
@@ -80,7 +135,7 @@ class AsyncHttpTransport:
         wire: Wire,
         retry_policy: RetryPolicy,
         runtime: Runtime,
-        connections: Connections[httpx.AsyncClient],
+        connections: Connections[LimitedHttp],
     ) -> None:
         self.wire = wire
         self.retry_policy = retry_policy
@@ -90,15 +145,18 @@ class AsyncHttpTransport:
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Send an operation, retrying when that is safe. Cancelling the call closes its connection."""
         sent = self.wire.request(verb, ask, body)
-        tried = 0
+        tried, is_in_doubt = 0, False
         while True:
             tried += 1
             try:
-                return await self._send(sent)
+                return self.wire.decode(sent, await self._connections.current().exchange(sent))
             except TesseraError as error:
                 pause = self.retry_policy.pause(error, sent.repeatable, tried, self.runtime.uniform)
                 if pause is None:
+                    if is_in_doubt and isinstance(error, Unavailable | RateLimited):
+                        error.definite = False  # an earlier attempt may have taken effect
                     raise
+                is_in_doubt |= not error.definite
             await asyncio.sleep(pause)
 
     def as_key(self, secret: str) -> AsyncHttpTransport:
@@ -109,27 +167,7 @@ class AsyncHttpTransport:
 
     async def close(self) -> None:
         """Close the connections."""
-        await self._connections.current().aclose()
-
-    async def _send(self, sent: Sent) -> Any:
-        import httpx
-
-        from tessera.client.httpx_http import failure, timeout, url_of
-
-        http = self._connections.current()
-        if http.is_closed:
-            raise Unavailable("the client is closed", definite=True)
-        try:
-            response = await http.request(
-                sent.method,
-                url_of(self.wire, sent),
-                headers=sent.headers,
-                content=sent.content,
-                timeout=timeout(sent),
-            )
-        except (httpx.HTTPError, httpx.InvalidURL) as error:
-            raise failure(error, self.wire.url) from error
-        return self.wire.decode(sent, Received(response.status_code, response.headers, response.content))
+        await self._connections.current().close()
 
 
 class AsyncClient(AsyncTessera):
@@ -181,15 +219,16 @@ class AsyncClient(AsyncTessera):
 
 def async_transport(wire: Wire, retry_policy: RetryPolicy, runtime: Runtime) -> AsyncHttpTransport:
     """Create an async transport for a service."""
-    import httpx
-
-    from tessera.client.httpx_http import LIMITS
-
-    proxy = proxy_for(wire.url)
-    connections = Connections(
-        lambda: httpx.AsyncClient(
-            transport=httpx.AsyncHTTPTransport(verify=wire.is_tls, limits=LIMITS, proxy=proxy),
-            follow_redirects=False,
-        )
-    )
+    create = _http_for(wire, runtime)
+    connections = Connections(lambda: LimitedHttp(wire.url, create()))
     return AsyncHttpTransport(wire, retry_policy, runtime, connections)
+
+
+def _http_for(wire: Wire, runtime: Runtime) -> Callable[[], AsyncHttp]:
+    """Return a function that creates a connection pool. Only proxies and unusual URLs need httpx."""
+    proxy = proxy_for(wire.url)
+    if proxy is None and supports(wire.url):
+        return lambda: AsyncDirectHttp(wire.url, runtime)
+    from tessera.client.httpx_http import AsyncHttpxHttp  # imported lazily: httpx is slow to load
+
+    return lambda: AsyncHttpxHttp(wire, proxy, runtime)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from types import GenericAlias
 from typing import Any, BinaryIO, Final
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
 from msgspec import Raw, Struct
@@ -41,7 +41,6 @@ from tessera.surface import SURFACE, Row
 KEY_VARIABLE: Final = "TESSERA_KEY"
 READ_SECONDS: Final = 30.0  # read timeout, on top of the operation's own wait
 CONNECT_SECONDS: Final = 5.0
-IDLE_SECONDS: Final = 4.0  # shorter than servers' keep-alive timeouts, so that no dead connection is reused
 NO_KEY: Final = f"no key: set {KEY_VARIABLE} or --key-file (in Python: key=)"
 SET_KEY: Final = f"Stop, and ask the user to set {KEY_VARIABLE} and restart this session."
 _UNREACHABLE: Final = "the service cannot be reached"
@@ -101,9 +100,8 @@ class Sent(Struct, frozen=True):
 
     row: Row
     method: str
-    path: str
+    target: str  # the path and the query, percent-encoded
     named: dict[str, str]  # the fields encoded in the path
-    query: dict[str, str]
     headers: dict[str, str]
     content: bytes | None
     waits_seconds: float  # how long the service may delay the response (long polling)
@@ -111,7 +109,7 @@ class Sent(Struct, frozen=True):
 
     def __repr__(self) -> str:
         """Show the method and path. The headers are omitted because they contain the API key."""
-        return f"Sent({self.method} {self.path})"
+        return f"Sent({self.method} {self.target.partition('?')[0]})"
 
 
 class Received(Struct, frozen=True):
@@ -132,10 +130,7 @@ class Wire:
 
     @property
     def is_tls(self) -> bool:
-        """True if the service uses HTTPS.
-
-        Clients load the CA certificates only for HTTPS, because loading them takes about 0.1 seconds.
-        """
+        """True if the service uses HTTPS."""
         return self.url.startswith("https://")
 
     def with_key(self, secret: str) -> Wire:
@@ -169,7 +164,8 @@ class Wire:
         elif not row.reads:
             headers["Content-Type"] = "application/json"
             content = msgspec.json.encode(fields)
-        return Sent(row, row.method, path, named, query, headers, content, waits, is_repeatable)
+        target = f"{path}?{urlencode(query)}" if query else path
+        return Sent(row, row.method, target, named, headers, content, waits, is_repeatable)
 
     def decode(self, sent: Sent, received: Received) -> Any:
         """Decode an HTTP response into the operation's response model, or raise the error that it reports."""
@@ -204,11 +200,20 @@ class Wire:
         return headers
 
 
-def connect_error(url: str, name: str) -> Unavailable:
+def connect_error(url: str, name: str, cause: Exception) -> Unavailable:
     """Return the error for a failed connection. `name` is the kind of failure, such as "ConnectTimeout"."""
-    return Unavailable(
-        f"{_UNREACHABLE} at {url} ({name}); check that `tessera serve` is running", definite=True
-    )
+    if "CERTIFICATE_VERIFY_FAILED" in str(cause):
+        return Unavailable(
+            "the service's certificate is not trusted; set SSL_CERT_FILE to a CA certificate that signed it",
+            definite=True,
+        )
+    advice = "check the proxy settings" if name == "ProxyError" else "check that `tessera serve` is running"
+    return Unavailable(f"{_UNREACHABLE} at {url} ({name}); {advice}", definite=True)
+
+
+def closed_error() -> Unavailable:
+    """Return the error for a request that was not sent because the client is closed."""
+    return Unavailable("the client is closed", definite=True)
 
 
 def no_response_error(name: str) -> Unavailable:

@@ -1,14 +1,21 @@
-"""HTTP through httpx, which is used for async clients, proxies and TLS."""
+"""HTTP through httpx, which is used for proxies and for URLs that need encoding.
+
+On every request, httpx's pool does work that is quadratic in its number of connections, and it assigns the
+same idle connection to all waiting requests. Each request in progress therefore gets a transport of its own,
+which holds one connection.
+
+Why: docs/decisions/clients-and-workers.md#http-without-a-library
+"""
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 import httpx
 
+from tessera.client.connections import IdleConnections, tls_context
 from tessera.client.http_messages import (
     CONNECT_SECONDS,
-    IDLE_SECONDS,
     READ_SECONDS,
     Received,
     Sent,
@@ -16,76 +23,107 @@ from tessera.client.http_messages import (
     connect_error,
     no_response_error,
 )
-from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
+from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.runtime import Runtime
 
-CONNECTIONS_MAX: Final = 1_000  # each long-polling claim holds one
+# httpx does not wrap all TLS errors, nor the errors of the IDNA codec.
+_FAILURES: Final = (httpx.HTTPError, httpx.InvalidURL, OSError, UnicodeError)
+# These errors guarantee that no part of the request was sent. `ProxyError` is a refused tunnel.
+_BEFORE_SENDING: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.ProxyError)
 
-# These errors guarantee that no part of the request was sent.
-_BEFORE_SENDING: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
-
-LIMITS: Final = httpx.Limits(
-    max_connections=CONNECTIONS_MAX, max_keepalive_connections=CONNECTIONS_MAX, keepalive_expiry=IDLE_SECONDS
-)
-
-
-def timeout(sent: Sent) -> httpx.Timeout:
-    """Return the connect and read timeouts for a request."""
-    return httpx.Timeout(READ_SECONDS + sent.waits_seconds, connect=CONNECT_SECONDS)
+Transport = TypeVar("Transport", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 
 
-def url_of(wire: Wire, sent: Sent) -> httpx.URL:
-    """Return the full URL of a request."""
-    url = httpx.URL(wire.url + sent.path)
-    return url.copy_merge_params(sent.query) if sent.query else url
+class _TransportPool(Generic[Transport]):
+    """httpx transports to one service, with one connection each."""
 
+    def __init__(self, wire: Wire, proxy: str | None, runtime: Runtime) -> None:
+        self._url = wire.url
+        self._proxy = proxy
+        self._tls = tls_context() if wire.is_tls else httpx.create_ssl_context(verify=False)
+        self._idle: IdleConnections[Transport] = IdleConnections(runtime)
+        self.is_closed = False
 
-def failure(error: Exception, url: str) -> TesseraError:
-    """Convert an httpx exception to a `TesseraError`.
-
-    httpx's own message is omitted because it may contain sensitive details. The service URL is safe to
-    include: the caller provided it, and it contains no API key.
-    """
-    if isinstance(error, httpx.InvalidURL | httpx.UnsupportedProtocol):
-        return InvalidRequest("the service URL is not valid")
-    if "CERTIFICATE_VERIFY_FAILED" in str(error):
-        return Unavailable(
-            "the service's certificate is not trusted; set SSL_CERT_FILE to a CA certificate that signed it",
-            definite=True,
-        )
-    if isinstance(error, _BEFORE_SENDING):
-        return connect_error(url, type(error).__name__)
-    return no_response_error(type(error).__name__)
-
-
-class HttpxHttp:
-    """A thread-safe httpx connection pool for one service."""
-
-    def __init__(self, wire: Wire, proxy: str | None) -> None:
-        self._wire = wire
-        self._http = httpx.Client(
-            transport=httpx.HTTPTransport(verify=wire.is_tls, limits=LIMITS, proxy=proxy),
-            follow_redirects=False,
+    def _request(self, sent: Sent) -> httpx.Request:
+        timeout = httpx.Timeout(READ_SECONDS + sent.waits_seconds, connect=CONNECT_SECONDS)
+        return httpx.Request(
+            sent.method,
+            self._url + sent.target,
+            headers={"Accept": "*/*", "Connection": "keep-alive", **sent.headers},
+            content=sent.content,
+            extensions={"timeout": timeout.as_dict()},
         )
 
-    @property
-    def is_closed(self) -> bool:
-        """True if the pool has been closed."""
-        return self._http.is_closed
+    def _failure(self, error: Exception) -> TesseraError:
+        """Convert an httpx exception. Its message is omitted because it may contain sensitive details."""
+        if isinstance(error, httpx.InvalidURL | httpx.UnsupportedProtocol | UnicodeError):
+            return InvalidRequest("the service URL is not valid")
+        if isinstance(error, _BEFORE_SENDING):
+            return connect_error(self._url, type(error).__name__, error)
+        return no_response_error(type(error).__name__)
+
+
+class HttpxHttp(_TransportPool[httpx.HTTPTransport]):
+    """A thread-safe pool of httpx connections to one service."""
 
     def exchange(self, sent: Sent) -> Received:
         """Send a request and return the response. Raise `TesseraError` if no response arrives."""
+        while expired := self._idle.pop_expired():
+            expired.close()
+        transport = self._idle.pop() or httpx.HTTPTransport(verify=self._tls, proxy=self._proxy)
         try:
-            response = self._http.request(
-                sent.method,
-                url_of(self._wire, sent),
-                headers=sent.headers,
-                content=sent.content,
-                timeout=timeout(sent),
-            )
-        except (httpx.HTTPError, httpx.InvalidURL) as error:
-            raise failure(error, self._wire.url) from error
+            response = transport.handle_request(self._request(sent))
+            response.read()
+        except BaseException as error:
+            transport.close()
+            if isinstance(error, _FAILURES):
+                raise self._failure(error) from error
+            raise
+        self._idle.push(transport)
+        if self.is_closed:
+            self.close()
         return Received(response.status_code, response.headers, response.content)
 
     def close(self) -> None:
-        """Close the connections."""
-        self._http.close()
+        """Close the idle connections. A connection that is in use is closed when its response arrives."""
+        self.is_closed = True
+        while transport := self._idle.pop():
+            transport.close()
+
+
+class AsyncHttpxHttp(_TransportPool[httpx.AsyncHTTPTransport]):
+    """A pool of httpx connections to one service, for asyncio."""
+
+    def __init__(self, wire: Wire, proxy: str | None, runtime: Runtime) -> None:
+        super().__init__(wire, proxy, runtime)
+        self._busy: set[httpx.AsyncHTTPTransport] = set()
+
+    async def exchange(self, sent: Sent) -> Received:
+        """Send a request and return the response. Raise `TesseraError` if no response arrives."""
+        while expired := self._idle.pop_expired():
+            await expired.aclose()
+        transport = self._idle.pop() or httpx.AsyncHTTPTransport(verify=self._tls, proxy=self._proxy)
+        self._busy.add(transport)
+        try:
+            response = await transport.handle_async_request(self._request(sent))
+            await response.aread()
+        except BaseException as error:
+            await transport.aclose()
+            if isinstance(error, _FAILURES):
+                raise self._failure(error) from error
+            raise
+        finally:
+            self._busy.discard(transport)
+        if self.is_closed:
+            await transport.aclose()
+        else:
+            self._idle.push(transport)
+        return Received(response.status_code, response.headers, response.content)
+
+    async def close(self) -> None:
+        """Close the connections, which fails the requests in progress."""
+        self.is_closed = True
+        while transport := self._idle.pop():
+            await transport.aclose()
+        while self._busy:
+            await self._busy.pop().aclose()

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Any, BinaryIO, Protocol
 
 from tessera.client.connections import Connections, Pool
-from tessera.client.http_messages import Received, Sent, Wire, key_or_none
-from tessera.client.plain_http import PlainHttp, supports
+from tessera.client.direct_http import DirectHttp, supports
+from tessera.client.http_messages import Received, Sent, Wire, closed_error, key_or_none
 from tessera.client.retries import RETRIES, RetryPolicy
-from tessera.core.errors import TesseraError, Unavailable
+from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.proxies import proxy_for
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
@@ -39,7 +39,7 @@ class HttpTransport:
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Send an operation, retrying when that is safe. Return its response or raise its error."""
         sent = self.wire.request(verb, ask, body)
-        tried = 0
+        tried, is_in_doubt = 0, False
         while True:
             tried += 1
             try:
@@ -47,7 +47,10 @@ class HttpTransport:
             except TesseraError as error:
                 pause = self.retry_policy.pause(error, sent.repeatable, tried, self.runtime.uniform)
                 if pause is None:
+                    if is_in_doubt and isinstance(error, Unavailable | RateLimited):
+                        error.definite = False  # an earlier attempt may have taken effect
                     raise
+                is_in_doubt |= not error.definite
             self.runtime.sleep(pause)
 
     def as_key(self, secret: str) -> HttpTransport:
@@ -61,7 +64,7 @@ class HttpTransport:
     def _send(self, sent: Sent) -> Any:
         http = self._connections.current()
         if http.is_closed:
-            raise Unavailable("the client is closed", definite=True)
+            raise closed_error()
         return self.wire.decode(sent, http.exchange(sent))
 
 
@@ -113,14 +116,10 @@ class Client(Tessera):
 
 
 def _http_for(wire: Wire, runtime: Runtime) -> Callable[[], Http]:
-    """Return a function that creates a connection pool for the service.
-
-    The pool is a `PlainHttp` where possible, because httpx is slow to import. Proxies, TLS and unusual URLs
-    need httpx.
-    """
+    """Return a function that creates a connection pool. Only proxies and unusual URLs need httpx."""
     proxy = proxy_for(wire.url)
     if proxy is None and supports(wire.url):
-        return lambda: PlainHttp(wire.url, runtime)
+        return lambda: DirectHttp(wire.url, runtime)
     from tessera.client.httpx_http import HttpxHttp  # imported lazily: httpx is slow to load
 
-    return lambda: HttpxHttp(wire, proxy)
+    return lambda: HttpxHttp(wire, proxy, runtime)

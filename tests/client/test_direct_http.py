@@ -10,9 +10,9 @@ import httpx
 import pytest
 
 import tessera
+from tessera.client.direct_http import DirectHttp, supports
 from tessera.client.http_messages import Key, Wire
 from tessera.client.httpx_http import HttpxHttp
-from tessera.client.plain_http import PlainHttp, supports
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Unavailable
 from tessera.library import Tessera
@@ -36,7 +36,7 @@ def test_requests_match_httpx(fake_server, http_response, world: World, operatio
     sent = wire.request(operation, strict_json(fields))
     fake_server.responses[:] = [http_response(200)]
 
-    for http in (PlainHttp(wire.url, runtime), HttpxHttp(wire, None)):
+    for http in (DirectHttp(wire.url, runtime), HttpxHttp(wire, None, runtime)):
         assert http.exchange(sent).status == 200
         http.close()
     ours, theirs = (request.partition(b"\r\n\r\n") for request in fake_server.requests)
@@ -73,7 +73,7 @@ def test_responses_are_parsed_as_in_httpx(fake_server, world: World, response: b
     sent = wire.request("counts", b"{}")
     fake_server.responses[:] = [response or None]
 
-    for http in (PlainHttp(wire.url, runtime), HttpxHttp(wire, None)):
+    for http in (DirectHttp(wire.url, runtime), HttpxHttp(wire, None, runtime)):
         if failure:
             with pytest.raises(Unavailable, match=rf"may not have been applied \({failure}\)"):
                 http.exchange(sent)
@@ -87,19 +87,19 @@ def test_connection_is_reused_until_idle_or_closed(client: Tessera, service, key
     with tessera.Client(service.url, key, runtime=world.runtime()) as own:
         http = own.door._connections.current()
         own.counts(), own.counts()
-        [(first, _)] = http._idle
+        [(first, _)] = http._idle._stack
         world.pass_seconds(5)
         own.counts()
-        [(second, _)] = http._idle
+        [(second, _)] = http._idle._stack
         assert second is not first
         second.shutdown(socket.SHUT_RDWR)
         own.counts()
-        assert http._idle[0][0] is not second
+        assert http._idle._stack[0][0] is not second
 
 
 def test_timeouts_and_connect_errors(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """A silent server causes a read timeout, and a closed port a connect error."""
-    monkeypatch.setattr("tessera.client.plain_http.READ_SECONDS", 0.05)
+    monkeypatch.setattr("tessera.client.direct_http.READ_SECONDS", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         with tessera.Client(url, retries=0) as client, pytest.raises(Unavailable, match=r"\(ReadTimeout\)"):
@@ -109,8 +109,8 @@ def test_timeouts_and_connect_errors(world: World, monkeypatch: pytest.MonkeyPat
 
 
 def test_other_addresses_are_left_to_httpx() -> None:
-    """HTTPS, non-ASCII host names and invalid ports are not handled by the raw-socket client."""
-    plain = ["http://h", "http://h:8787", "http://[::1]:8787", "http://h.example/tessera"]
-    other = ["https://h", "http://bücher.example", "http://h:99999", "http://h/a b", "http://h:x"]
+    """Dot segments, non-ASCII host names and invalid ports are not handled by the raw-socket client."""
+    plain = ["http://h", "http://h:8787", "http://[::1]:8787", "http://h.example/tessera", "https://h"]
+    other = ["https://h/a/..", "http://bücher.example", "http://h:99999", "http://h/a b", "http://h:x"]
     assert [url for url in (*plain, *other) if supports(url)] == plain
     assert httpx.URL("http://h:80").netloc == b"h"
