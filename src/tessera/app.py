@@ -40,15 +40,17 @@ from tessera.library import Tessera
 from tessera.lite.configured_log import lazy_log, open_local_log, open_log
 from tessera.queue import task_traces, waitable
 from tessera.storage import store_files
+from tessera.storage.port import LoopCapable
 from tessera.surface import SURFACE
 
 if TYPE_CHECKING:
     import asyncio
+    from concurrent.futures import Executor
 
     from tessera.core.models import Model
     from tessera.library.upkeep import Keeper
     from tessera.lite.ordered_log import OrderedLog
-    from tessera.storage.port import AsyncEngine, Engine, Verb
+    from tessera.storage.port import AsyncEngine, Engine, LoopWrites, Verb
     from tessera.storage.transfer_tables import Source, Target
 
 POLL_SECONDS = 0.1  # polling interval of an operation that waits
@@ -328,8 +330,8 @@ class LocalTransport:
         """
         row = SURFACE[verb]
         # authenticate before validating, so that a bad key learns nothing
-        run, caller = _guarded(verb), self._caller()
-        request: Model = task_traces.of_tasks(models.decode(ask, row.ask), trace_context.current())
+        caller = self.caller()
+        run, request = decode_operation(verb, ask)
         if row.body == "bytes" or row.takes_steps:
             from tessera.files.upload_bodies import chunk_reader, hash_of
             from tessera.storage.operations import run_steps
@@ -350,7 +352,7 @@ class LocalTransport:
             if (left := (until_us - self._runtime.elapsed_us()) / SECOND_US) <= 0:
                 return response
             self._runtime.sleep(min(left, self._poll_seconds))
-            caller = self._caller()
+            caller = self.caller()
 
     def as_key(self, secret: str) -> LocalTransport:
         """Return a transport to the same store that authenticates with the given API key."""
@@ -383,12 +385,28 @@ class LocalTransport:
         self._engine.close()
         self._log.close()
 
-    def _caller(self) -> Caller:
+    def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites | None:
+        """Return the engine's interface for an event loop, or None if it has none."""
+        return self._engine.on_loop(loop, threads) if isinstance(self._engine, LoopCapable) else None
+
+    @property
+    def has_key(self) -> bool:
+        """True if the transport is restricted to an API key, which `caller` has to look up."""
+        return self._secret_sha256 is not None
+
+    def caller(self) -> Caller:
+        """Return the caller of this transport's operations. Raise `Unauthorized` for an invalid API key."""
         secret = self._secret_sha256
         if secret is None:
             return self._owner
         caller: Caller = self._engine.read(caller_for, secret)
         return structs.replace(caller, is_agent=True) if self._owner.is_agent else caller
+
+
+def decode_operation(verb: str, ask: bytes) -> tuple[Verb, Model]:
+    """Return the named operation and its validated request. Raise `InvalidRequest` if `ask` is not valid."""
+    request = models.decode(ask, SURFACE[verb].ask)
+    return _guarded(verb), task_traces.of_tasks(request, trace_context.current())
 
 
 @cache

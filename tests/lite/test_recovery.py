@@ -153,7 +153,7 @@ def test_disabled_winner_gets_no_lease(
     set_up_workspace(store)
     task_id = put(store)
     key = store.issue_key(scopes=["agent:runtime"], workspace_id="ws_a").key
-    caller = store.as_key(key)._transport._caller()
+    caller = store.as_key(key)._transport.caller()
     ann = Steps(store, next_of(), caller).until("settle_claim")
     happens(store)
 

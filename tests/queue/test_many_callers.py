@@ -24,7 +24,7 @@ Asks = list[tuple[Tessera, dict[str, Any]]]
 def answers(store: Tessera, verb: str, asks: Asks, together: bool) -> list[Any]:
     """Run requests in order, in one shared transaction or separately, and return the responses."""
     engine, run, model = store._transport._engine, SURFACE[verb].run(), SURFACE[verb].ask
-    asked = [(holder._transport._caller(), decode(msgspec.json.encode(ask), model)) for holder, ask in asks]
+    asked = [(holder._transport.caller(), decode(msgspec.json.encode(ask), model)) for holder, ask in asks]
     if together:
         found = engine.submit(lambda tx, runtime: run.for_many(tx, runtime, asked)).result()
     else:

@@ -6,13 +6,17 @@ Operations use `Transaction`. The library, CLI and service use `Engine` or `Asyn
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from msgspec import Struct
 
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
 from tessera.storage.engine_metrics import EngineMetrics
+
+if TYPE_CHECKING:
+    import asyncio
+    from concurrent.futures import Executor
 
 
 class Transaction(Protocol):
@@ -137,6 +141,21 @@ class Engine(Protocol):
 
     def close(self) -> None:
         """Finish running operations and close the store."""
+
+
+class LoopWrites(Protocol):
+    """Runs write operations for an event loop that the application owns and may block."""
+
+    def submit(self, verb: Verb, *args: Any) -> Awaitable[Any]:
+        """Run `verb(tx, runtime, *args)` in a transaction."""
+
+
+@runtime_checkable
+class LoopCapable(Protocol):
+    """An `Engine` that an event loop can share with threads."""
+
+    def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
+        """Return an interface for `loop` that uses this engine's connections, and waits only in `threads`."""
 
 
 class CommitSummary(Struct, frozen=True):

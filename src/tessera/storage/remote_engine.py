@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
 
@@ -14,7 +15,7 @@ from tessera.core.limits import READERS_MAX
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.forks import USED_BY_PARENT, keep_alive, register_fork_hooks
 from tessera.storage.jobs import Job, answer, resolve
-from tessera.storage.port import Answer, CommitSummary, Verb
+from tessera.storage.port import Answer, CommitSummary, LoopWrites, Verb
 
 Deliver = Callable[[list[Job]], None]  # passes the outcomes of finished jobs to their callers
 
@@ -80,10 +81,18 @@ class RemoteEngine(_BaseEngine):
 
     def submit(self, verb: Verb, *args: Any) -> Answer:
         """Queue an operation and return a future for its result."""
-        self._check_open()
         future: Future[Any] = Future()
-        self._backend.add(Job(verb, args, partial(resolve, future)))
+        self.add(Job(verb, args, partial(resolve, future)))
         return future
+
+    def add(self, job: Job) -> None:
+        """Queue a job. Its outcome is delivered in one of the engine's threads."""
+        self._check_open()
+        self._backend.add(job)
+
+    def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
+        """Return an interface through which an event loop shares this engine's threads and connections."""
+        return RemoteLoopWrites(self, loop)
 
     def read(self, query: Verb, *args: Any) -> Any:
         """Run a read-only operation in the calling thread."""
@@ -93,6 +102,24 @@ class RemoteEngine(_BaseEngine):
     def _check_open(self) -> None:
         if self._closed_reason is not None:
             raise Unavailable(self._closed_reason, definite=True)
+
+
+class RemoteLoopWrites:
+    """The `LoopWrites` of a `RemoteEngine`. Transactions run in the engine's threads, not on the loop."""
+
+    def __init__(self, engine: RemoteEngine, loop: asyncio.AbstractEventLoop) -> None:
+        self._engine = engine
+        self._loop = loop
+
+    def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
+        """Queue an operation and return a future for its result."""
+        future: asyncio.Future[Any] = self._loop.create_future()
+        self._engine.add(Job(verb, args, partial(self._call_on_loop, resolve, future)))
+        return future
+
+    def _call_on_loop(self, callback: Callable[..., None], *args: Any) -> None:
+        with suppress(RuntimeError):  # the loop is closed, so no caller is waiting
+            self._loop.call_soon_threadsafe(callback, *args)
 
 
 class RemoteLoopEngine(_BaseEngine):

@@ -1,7 +1,8 @@
 """Async access to the worker's store.
 
-A service is accessed through the async client, and a local store through a thread pool. The operations are
-the same in both cases, except that claims can long-poll only on a service.
+A service is accessed through the async client. A file or database is written through its engine's interface
+for event loops, and read in a thread pool. Any other transport is synchronous, so it runs in the thread pool.
+The operations are the same in all cases, except that claims can long-poll only on a service.
 """
 
 from __future__ import annotations
@@ -10,12 +11,17 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, BinaryIO, Final
 
+from tessera.access.grants import Caller
+from tessera.app import LocalTransport, decode_operation
 from tessera.client import AsyncTessera
 from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
 from tessera.library import Door, Tessera
+from tessera.queue import waitable
+from tessera.storage.port import LoopWrites
+from tessera.surface import SURFACE
 
-THREADS: Final = 4  # each write waits for a disk sync, so more threads would not be faster
+THREADS: Final = 4  # for reads and disk syncs; a store has no more read connections than this
 
 
 class ThreadedTransport:
@@ -39,13 +45,44 @@ class ThreadedTransport:
         self._threads.shutdown(wait=False)
 
 
+class LoopTransport(ThreadedTransport):
+    """An async adapter for a store that is open in this process. Its writes do not occupy a thread each."""
+
+    def __init__(self, door: LocalTransport, threads: ThreadPoolExecutor, writes: LoopWrites) -> None:
+        super().__init__(door, threads)
+        self._local = door
+        self._writes = writes
+        # The caller is safe to keep, because every transaction checks that its key is still valid.
+        self._caller: Caller | None = None if door.has_key else door.caller()
+
+    async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
+        """Run an operation and return its response once the changes are durable."""
+        row = SURFACE[verb]
+        if row.reads or row.body == "bytes" or row.takes_steps:
+            return await super().call(verb, ask, body)
+        if self._caller is None:
+            self._caller = await asyncio.get_running_loop().run_in_executor(self._threads, self._local.caller)
+        run, request = decode_operation(verb, ask)
+        if waitable.seconds(request):
+            return await super().call(verb, ask, body)
+        return await self._writes.submit(run, self._caller, request)
+
+    def as_key(self, secret: str) -> LoopTransport:
+        """Return an adapter that authenticates with the given API key."""
+        return LoopTransport(self._local.as_key(secret), self._threads, self._writes)
+
+
 def async_view(store: Tessera) -> tuple[AsyncTessera, bool]:
     """Return an async wrapper for the store, and whether its claims can wait for a task (long-poll).
 
-    The caller must close the wrapper. That leaves the original store open.
+    Call this on the event loop that will use the wrapper. The caller must close the wrapper. That leaves
+    the original store open.
     """
     door = store.door
     if isinstance(door, HttpTransport):
         return AsyncTessera(async_transport(door.wire, door.retry_policy, door.runtime)), True
     threads = ThreadPoolExecutor(THREADS, thread_name_prefix="tessera-worker-store")
+    # Not `isinstance`: the loop would bypass a subclass's `call`.
+    if type(door) is LocalTransport and (writes := door.on_loop(asyncio.get_running_loop(), threads)):
+        return AsyncTessera(LoopTransport(door, threads, writes)), False
     return AsyncTessera(ThreadedTransport(door, threads)), False

@@ -52,15 +52,17 @@ class AfterCommits:
     """
 
     def __init__(self, connection: apsw.Connection, moving: CheckpointLock) -> None:
+        self.is_deferred = False  # leave a due checkpoint to a later commit, whose thread may wait
+        self.is_due = False
         self._commits = 0
         self._moving = moving
         connection.set_wal_hook(self._on_commit)
 
     def _on_commit(self, connection: apsw.Connection, _database: str, pages: int) -> int:
         self._commits += 1
-        due = pages >= CHECKPOINT_PAGES or self._commits >= CHECKPOINT_COMMITS
-        if due and self._moving.take():
-            self._commits = 0
+        self.is_due = pages >= CHECKPOINT_PAGES or self._commits >= CHECKPOINT_COMMITS
+        if self.is_due and not self.is_deferred and self._moving.take():
+            self._commits, self.is_due = 0, False
             try:
                 connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
             except apsw.BusyError:

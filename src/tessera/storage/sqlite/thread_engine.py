@@ -7,19 +7,23 @@ other callers.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import FILES_CHECK_SECONDS, LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.storage.forks import USED_BY_PARENT, abandon, forbid_reopen, register_fork_hooks
 from tessera.storage.jobs import AGAIN, Job
-from tessera.storage.port import Answer, Verb
+from tessera.storage.port import Answer, LoopWrites, Verb
 from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
 from tessera.storage.sqlite.readers import Reader, Readers
 from tessera.storage.sqlite.run_alone import run_alone
 from tessera.storage.sqlite.writer import Writer
 from tessera.storage.store_files import StoreFiles, translate_os_errors
+
+if TYPE_CHECKING:
+    import asyncio
+    from concurrent.futures import Executor
 
 _LOST = (
     "the store's database, -wal or -shm file was removed or replaced while this process had it open, so "
@@ -89,6 +93,33 @@ class DirectEngine:
         self._check()
         self._check_files()
         return self._readers.read(query, *args)
+
+    def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
+        """Return an interface through which an event loop shares this engine's writer."""
+        from tessera.storage.sqlite.loop_writes import SqliteLoopWrites  # imported lazily: it loads asyncio
+
+        return SqliteLoopWrites(self, loop, threads)
+
+    def run_together(self, jobs: list[Job], *, wait: bool) -> None:
+        """Run jobs in one transaction and set their outcomes, which may not be on disk yet.
+
+        If `wait` is False, never wait for a lock or a disk sync, and run at most one transaction. The outcome
+        of a job that could not finish stays `AGAIN`.
+        """
+        alone = Waiter(None)
+        try:
+            if self._group_commit.join(alone, -1 if wait else 0):
+                self._run_all(jobs, wait=wait)
+        finally:
+            self._group_commit.leave(alone)
+
+    def is_durable(self, jobs: list[Job]) -> bool:
+        """Return True if the jobs' outcomes are on disk."""
+        return self._writer.wal.synced >= max(job.number for job in jobs)
+
+    def make_durable(self, jobs: list[Job]) -> None:
+        """Wait until the jobs' outcomes are on disk."""
+        self._writer.wal.cover(max(job.number for job in jobs))
 
     def close(self) -> None:
         """Close the store. A second call does nothing."""
@@ -160,9 +191,9 @@ class DirectEngine:
         finally:
             _wake(own.others)
 
-    def _run_all(self, jobs: list[Job]) -> None:
+    def _run_all(self, jobs: list[Job], *, wait: bool = True) -> None:
         try:
-            self._run(jobs)
+            self._run(jobs, wait)
         except BaseException as error:  # an interrupt: report it to every thread in the batch
             self._writer.rollback()
             for job in jobs:
@@ -171,11 +202,14 @@ class DirectEngine:
         finally:
             self._writer.run_callbacks()
 
-    def _run(self, jobs: list[Job]) -> None:
+    def _run(self, jobs: list[Job], wait: bool) -> None:
         try:
             self._check()  # the engine may have been closed while we waited
             self._check_files()
-            self._writer.begin()
+            if wait:
+                self._writer.begin()
+            elif not self._writer.try_begin():
+                return
         except TesseraError as error:
             for job in jobs:
                 job.outcome = error
@@ -186,12 +220,15 @@ class DirectEngine:
         except Exception:
             self._writer.rollback()
             for job in jobs:
-                run_alone(self._writer, job)
+                if wait:
+                    run_alone(self._writer, job)
+                else:
+                    job.outcome, job.overdue_processed = AGAIN, 0
         else:
             for job in jobs:
                 job.number = number
         for job in jobs:
-            if job.outcome is AGAIN:
+            if wait and job.outcome is AGAIN:
                 run_alone(self._writer, job)
 
 

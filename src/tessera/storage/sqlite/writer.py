@@ -26,7 +26,7 @@ from tessera.storage.port import CommitSummary, LostRace, Overdue, Verb
 from tessera.storage.sqlite.checkpoints import AfterCommits
 from tessera.storage.sqlite.clock import Clock
 from tessera.storage.sqlite.connection import HELD, Busy, connect, translate_error
-from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, release_locks
+from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, release_locks, wal_position
 from tessera.storage.sqlite.migrate import migrate
 from tessera.storage.sqlite.prepared_statements import Remembered, prepare
 from tessera.storage.sqlite.wal import Wal
@@ -113,11 +113,12 @@ class Writer:
             self.disk = Disk(path, self.locks.index, runtime)
             self.wal = Wal(path, runtime)
             self._timeout_ms = 0 if on_loop else int(BUSY_SECONDS_MAX * 1_000)
+            self._checkpoints: AfterCommits | None = None
             if on_loop:  # never block the loop; a thread runs the checkpoints
                 self.connection.set_busy_timeout(0)
                 self.connection.execute("pragma wal_autocheckpoint = 0")
             else:
-                AfterCommits(self.connection, self.locks.moving)
+                self._checkpoints = AfterCommits(self.connection, self.locks.moving)
             cursor = self.connection.cursor()
             self.execute, self.execute_all = cursor.execute, cursor.executemany
             self.prepared = prepare(self.connection, cursor, remember=True)
@@ -143,9 +144,33 @@ class Writer:
 
         Raises `Busy` if another process holds the lock.
         """
+        if self._checkpoints is not None:
+            self._checkpoints.is_deferred = False
+        self._begin(self._timeout_ms)
+
+    def try_begin(self) -> bool:
+        """Begin a transaction, or return False if it would have to wait for a lock or a disk sync.
+
+        SQLite syncs during a checkpoint, and during the first write after the whole WAL was checkpointed.
+        """
+        assert self._checkpoints is not None
+        position = wal_position(self.locks.header())
+        if self._checkpoints.is_due or position.moved == position.frames:
+            return False
+        self._checkpoints.is_deferred = True
+        try:
+            self.connection.set_busy_timeout(0)
+            self._begin(0)
+        except Busy:
+            return False
+        finally:
+            self.connection.set_busy_timeout(self._timeout_ms)
+        return True
+
+    def _begin(self, timeout_ms: int) -> None:
         if (reason := self.disk.trouble()) is not None:
             raise Unavailable(reason, definite=True)
-        if not self.locks.writing.take(self, self._timeout_ms):
+        if not self.locks.writing.take(self, timeout_ms):
             raise Busy(HELD, definite=True)
         try:
             self.execute("begin immediate")

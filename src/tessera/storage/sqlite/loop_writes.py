@@ -1,0 +1,106 @@
+"""Writes from an application's event loop, such as a worker's, to a store that threads also use.
+
+Operations that arrive during one iteration of the loop run on the loop, in one transaction. The transaction
+begins and commits within a single callback. A coroutine that blocks, forks or calls the synchronous store
+therefore never meets an open transaction. Everything that can wait runs in a thread: the disk sync, a
+checkpoint, and a transaction for which the write lock is not free.
+
+Why: docs/decisions/sqlite.md#workers-share-the-librarys-writer
+"""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import Executor
+from contextlib import suppress
+from functools import partial
+from typing import Any, Protocol
+
+from tessera.core.errors import Unavailable
+from tessera.core.limits import BATCH_OPERATIONS_MAX
+from tessera.storage.jobs import AGAIN, Job, answer, resolve
+from tessera.storage.port import Verb
+
+
+class SharedEngine(Protocol):
+    """The methods of `DirectEngine` that an event loop uses."""
+
+    def run_together(self, jobs: list[Job], *, wait: bool) -> None:
+        """Run jobs in one transaction and set their outcomes."""
+
+    def is_durable(self, jobs: list[Job]) -> bool:
+        """Return True if the jobs' outcomes are on disk."""
+
+    def make_durable(self, jobs: list[Job]) -> None:
+        """Wait until the jobs' outcomes are on disk."""
+
+
+class SqliteLoopWrites:
+    """The `LoopWrites` of a `DirectEngine`. Call its methods only from the loop's thread."""
+
+    def __init__(self, engine: SharedEngine, loop: asyncio.AbstractEventLoop, threads: Executor) -> None:
+        self._engine = engine
+        self._loop = loop
+        self._threads = threads
+        self._queue: list[tuple[Job, asyncio.Future[Any]]] = []
+        self._turn_planned = False
+        self._is_thread_writing = False  # later operations wait, so that they cannot overtake earlier ones
+
+    def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
+        """Queue an operation and return a future that resolves once its outcome is on disk."""
+        future: asyncio.Future[Any] = self._loop.create_future()
+        job = Job(verb, args, partial(resolve, future))
+        job.outcome = AGAIN
+        self._queue.append((job, future))
+        self._plan_turn()
+        return future
+
+    def _plan_turn(self) -> None:
+        if self._queue and not (self._turn_planned or self._is_thread_writing):
+            self._turn_planned = True
+            self._loop.call_soon(self._turn)
+
+    def _turn(self) -> None:
+        self._turn_planned = False
+        jobs = [job for job, future in self._queue[:BATCH_OPERATIONS_MAX] if not future.cancelled()]
+        del self._queue[:BATCH_OPERATIONS_MAX]
+        try:
+            if jobs:
+                self._run(jobs)
+        except BaseException as error:  # no caller may be left waiting
+            self._deliver(jobs, self._is_thread_writing, error)
+            if not isinstance(error, Exception):
+                raise
+        self._plan_turn()
+
+    def _run(self, jobs: list[Job]) -> None:
+        self._engine.run_together(jobs, wait=False)
+        left = [job for job in jobs if job.outcome is AGAIN]
+        if not left and self._engine.is_durable(jobs):
+            answer(jobs)
+        else:
+            self._is_thread_writing = bool(left)
+            self._threads.submit(self._finish_in_thread, jobs, left)
+
+    def _finish_in_thread(self, jobs: list[Job], left: list[Job]) -> None:
+        """Run the jobs in `left`, wait until the outcomes of all `jobs` are on disk, and deliver them."""
+        failure = None
+        try:
+            if left:
+                self._engine.run_together(left, wait=True)
+            self._engine.make_durable(jobs)
+        except BaseException as error:
+            failure = error
+        with suppress(RuntimeError):  # the loop is closed, so no caller is waiting
+            self._loop.call_soon_threadsafe(self._deliver, jobs, bool(left), failure)
+
+    def _deliver(self, jobs: list[Job], thread_wrote: bool, failure: BaseException | None) -> None:
+        if failure is not None:
+            if not isinstance(failure, Exception):
+                failure = Unavailable(f"interrupted by {type(failure).__name__}")
+            for job in jobs:
+                job.outcome = failure
+        answer(jobs)
+        if thread_wrote:
+            self._is_thread_writing = False
+            self._plan_turn()
