@@ -159,6 +159,7 @@ mcp-conformance: .venv/dev .venv/mcp  ## the official MCP conformance suite and 
 	$(BIN)/python -m pytest interop/mcp
 
 bench: bench-peers tmux agent-programs  ## measure what docs/performance.md claims
+	$(call needs,the benchmarks,wrk)
 	$(BIN)/python -m benchmarks.startup
 	$(BIN)/python -m benchmarks.scale
 	$(BIN)/python -m benchmarks.limits
@@ -181,11 +182,11 @@ bench: bench-peers tmux agent-programs  ## measure what docs/performance.md clai
 	$(BIN)/python -m benchmarks.messages .
 	$(BIN)/python -m benchmarks.enqueue_files
 
-bench-peers: .venv/bench .venv/peers/installed postgres  ## compare Tessera with seven other queues
-	$(call needs,the benchmarks,wrk beanstalkd nats-server redis-server)
-	$(BIN)/python -m benchmarks.peers
+bench-peers: .venv/bench .venv/peers/installed postgres  ## compare Tessera's worker with five other queues; PEERS="--help" lists the options
+	$(call needs,the benchmarks,redis-server)
+	$(BIN)/python -m benchmarks.peers $(PEERS)
 
-bench-postgres: .venv/dev .venv/bench  ## compare Tessera with other queues on PostgreSQL
+bench-postgres: .venv/dev postgres  ## compare Tessera with bare SQL on PostgreSQL
 	$(BIN)/python -m benchmarks.postgres
 
 soak: .venv/dev agent-programs forges  ## run the long race, crash and power-cut tests, and a simulated year

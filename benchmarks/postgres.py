@@ -1,4 +1,4 @@
-"""Compare durable claims and submits on PostgreSQL with a minimal baseline and with other queues.
+"""Compare durable claims and submits on PostgreSQL with a minimal baseline.
 
     python -m benchmarks.postgres [ROUNDS] [pairs | claims | snapshot]
 
@@ -29,6 +29,7 @@ from tessera.queue import briefs
 from tessera.storage.postgres.engine import PostgresLoopEngine
 from tessera.testing_postgres import Server, database
 
+SETTINGS = {"shared_buffers": "256MB", "max_wal_size": "4GB"}
 SECONDS = 2.0
 TASKS = 40_000
 BATCH = 100
@@ -71,7 +72,7 @@ def server() -> Iterator[str]:
     if given := os.environ.get("TESSERA_TEST_DSN"):
         yield given
         return
-    with Server(settings={"shared_buffers": "256MB", "max_wal_size": "4GB"}) as own:
+    with Server(settings=SETTINGS) as own:
         yield own.dsn
 
 
@@ -138,9 +139,7 @@ def event_loop_rate(dsn: str, callers: int) -> float:
 
 
 def side_by_side(dsn: str, rounds: int) -> None:
-    """Print the pairs per second of Tessera, the baseline and the other queues."""
-    from benchmarks import postgres_peers  # optional dependency that only this scenario needs
-
+    """Print the pairs per second of Tessera and the baseline."""
     rates: dict[str, list[float]] = {}
     for _ in range(rounds):
         with database(dsn) as baseline_dsn:
@@ -152,8 +151,6 @@ def side_by_side(dsn: str, rounds: int) -> None:
             postgres_plain.fill(baseline_dsn, 4 * TASKS)
             rate = postgres_plain.batched(baseline_dsn, SECONDS) / SECONDS
             rates.setdefault("bare, batches of 100", []).append(rate)
-        for name, rate in postgres_peers.measure(dsn, SECONDS).items():
-            rates.setdefault(f"{name}, 8 workers", []).append(rate)
         for callers in (8, 64):
             rates.setdefault(f"Tessera, {callers} callers", []).append(event_loop_rate(dsn, callers))
         rates.setdefault("Tessera, 8 threads (library)", []).append(threaded_rate(dsn, 8, library))
@@ -165,8 +162,6 @@ def side_by_side(dsn: str, rounds: int) -> None:
         ("8 callers / bare loop", "Tessera, 8 callers", "bare loop, 8 callers", "at least 0.35"),
         ("64 callers / bare loop", "Tessera, 64 callers", "bare loop, 64 callers", "at least 0.7"),
         ("batches / bare batches", "Tessera, batches of 100", "bare, batches of 100", "at least 0.3"),
-        ("8 callers / procrastinate", "Tessera, 8 callers", "procrastinate, 8 workers", "above 1"),
-        ("8 callers / pgqueuer", "Tessera, 8 callers", "pgqueuer, 8 workers", "above 1"),
     ):
         report(f"{label:34} {rate_of[numerator] / rate_of[denominator]:6.2f}   ({goal})")
 

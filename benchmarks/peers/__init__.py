@@ -1,1 +1,1 @@
-"""Compare Tessera with other queues: `python -m benchmarks.peers`."""
+"""Compare Tessera's worker with the workers of other queues: `python -m benchmarks.peers`."""

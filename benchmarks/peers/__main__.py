@@ -1,120 +1,120 @@
-"""Compare Tessera with other queues at claiming and finishing 300-byte jobs, at maximum durability.
+"""Compare the workers of Tessera and other queues with an empty handler, each at its durable setting.
 
-    python -m benchmarks.peers [ROUNDS [NAME...]]
-
-`make bench-peers` installs the dependencies. Each queue runs with 8 and with 64 clients, which share the
-server's cores. A pair is one claim and its completion. Few disk flushes per pair mean that clients share
-syncs, or that nothing is synced.
+`make bench-peers` installs the dependencies. Progress goes to stderr, and the results to stdout as Markdown.
+For the method, see docs/performance.md.
 """
 
 from __future__ import annotations
 
-import sqlite3
+import argparse
+import multiprocessing
+import os
+import platform
 import sys
 import tempfile
-from collections import defaultdict
-from collections.abc import Callable
+import time
+import traceback
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack
-from functools import cache, partial
-from importlib.metadata import version
 from pathlib import Path
 from statistics import median
 
-import apsw
+import psycopg
 
-from benchmarks import plain, postgres, postgres_peers, postgres_plain
-from benchmarks.http import read_results, served, wrk
-from benchmarks.peers import beanstalkd, bullmq, jetstream
-from benchmarks.peers.servers import JOBS, SECONDS, Measured, measured
-from benchmarks.queue import disk, fill
-from tessera.testing_postgres import database
+from benchmarks.peers.measure import Plan, measure
+from benchmarks.peers.report import CONCURRENCIES, FILE, HTTP, POSTGRES, Results, markdown
+from benchmarks.postgres import SETTINGS
+from benchmarks.queue import disk
+from tessera.testing_postgres import Server
 
-CLIENTS = (8, 64)
-OURS = "Tessera"
-_servers = ExitStack()
-
-
-def tessera(directory: Path, clients: int) -> Measured:
-    """Measure Tessera's service on SQLite over HTTP."""
-    fill(directory / "store.db", JOBS)
-    with served(directory / "store.db") as service:
-        return measured(lambda: read_results(wrk(service, clients, SECONDS), 0).rate / 2)
-
-
-def plain_sqlite(directory: Path, clients: int) -> Measured:
-    """Measure the plain SQLite baseline, with threads on one file and no server."""
-    plain.fill(directory / "plain.db", JOBS)
-    return measured(lambda: plain.threads(directory / "plain.db", SECONDS, clients) / SECONDS)
-
-
-def plain_postgres(directory: Path, clients: int) -> Measured:
-    """Measure the plain PostgreSQL baseline, with one connection per thread."""
-    with database(_postgres()) as dsn:
-        postgres_plain.fill(dsn, JOBS)
-        return measured(lambda: postgres_plain.callers(dsn, SECONDS, clients) / SECONDS)
-
-
-def on_postgres(name: str, directory: Path, clients: int) -> Measured:
-    """Measure a PostgreSQL queue library using its own workers."""
-    return Measured(postgres_peers.measure_one(name, _postgres(), SECONDS, clients))
-
-
-@cache
-def _postgres() -> str:
-    return _servers.enter_context(postgres.server())
-
-
-def _about_postgres() -> str:
-    with postgres_plain.connect(_postgres()) as connection:
-        release, commits = (
-            connection.execute(f"show {name}").fetchone()[0]
-            for name in ("server_version", "synchronous_commit")
-        )
-    return f"{release.split()[0]}, synchronous_commit {commits}"
-
-
-QUEUES: dict[str, tuple[Callable[[Path, int], Measured], Callable[[], str]]] = {
-    OURS: (tessera, lambda: f"over HTTP, SQLite {apsw.sqlite_lib_version()}"),
-    "beanstalkd": (beanstalkd.measure, beanstalkd.about),
-    "JetStream": (jetstream.measure, jetstream.about),
-    "BullMQ": (bullmq.measure, bullmq.about),
-    "SQLite": (plain_sqlite, lambda: f"{sqlite3.sqlite_version}, WAL, synchronous full"),
-    "PostgreSQL": (plain_postgres, _about_postgres),
-    **{name: (partial(on_postgres, name), partial(version, name)) for name in postgres_peers.PEERS},
+# For each name on the command line: the product's label, and its class in this package.
+PRODUCTS = {
+    "tessera-file": (FILE, "tessera:OnFile"),
+    "huey": ("huey", "huey:Huey"),
+    "dbos": ("DBOS", "dbos:Dbos"),
+    "tessera-http": (HTTP, "tessera:OverHttp"),
+    "bullmq": ("BullMQ", "bullmq:Bullmq"),
+    "tessera-postgres": (POSTGRES, "tessera:OnPostgres"),
+    "pgqueuer": ("pgqueuer", "pgqueuer:Pgqueuer"),
+    "procrastinate": ("procrastinate", "procrastinate:Procrastinate"),
 }
+ON_POSTGRES = {"tessera-postgres", "pgqueuer", "procrastinate"}
 
 
-def main(rounds: str = "7", *names: str) -> None:
-    """Run the rounds, then print the medians and Tessera's ratio to each queue."""
-    if unknown := set(names) - set(QUEUES):
-        sys.exit(f"unknown queue {', '.join(unknown)}: choose from {', '.join(QUEUES)}")
-    about = {name: QUEUES[name][1]() for name in (OURS, *(names or QUEUES))}
-    found: dict[tuple[str, int], list[Measured]] = defaultdict(list)
+def parse_arguments() -> argparse.Namespace:
+    """Parse the command line."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.peers", description=__doc__)
+    add = parser.add_argument
+    add("products", nargs="*", metavar="PRODUCT", help=f"{', '.join(PRODUCTS)} (default: all)")
+    add("--rounds", type=int, default=3, help="default: %(default)s")
+    add("--seconds", type=float, default=1.2, help="of each throughput measurement (default: %(default)s)")
+    add("--concurrency", type=int, choices=CONCURRENCIES, action="append", help="repeatable (default: all)")
+    add("--directory", type=Path, default="/var/tmp", help="on the disk to measure (default: %(default)s)")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.products) - set(PRODUCTS):
+        parser.error(f"unknown product {', '.join(sorted(unknown))}: choose from {', '.join(PRODUCTS)}")
+    if arguments.rounds < 1 or arguments.seconds <= 0:
+        parser.error("--rounds and --seconds must be positive")
+    return arguments
+
+
+def run_rounds(plans: dict[str, Plan], rounds: int, directory: Path) -> tuple[Results, float]:
+    """Run interleaved rounds. Return the results of the products that never failed, and the sync rate."""
+    results: Results = {label: [] for label in plans}
     syncs = []
-    for number in range(1, int(rounds) + 1):
-        print(f"round {number} of {rounds}", file=sys.stderr)
-        for name in about:
-            for clients in CLIENTS:
-                with tempfile.TemporaryDirectory(prefix="tessera-peers-", dir=Path.cwd()) as directory:
-                    syncs.append(disk(Path(directory)))
-                    found[name, clients].append(QUEUES[name][0](Path(directory), clients))
-    rate = {key: median(result.rate for result in results) for key, results in found.items()}
-    print(f"{median(syncs):,.0f} syncs/s. Columns: pairs/s, Tessera / this queue, flushes per pair")
-    print(f"{'':14}" + "".join(f"{f'{clients} clients':>23}" for clients in CLIENTS))
-    for name, settings in about.items():
-        cells = (_cell(found[name, clients], rate[OURS, clients]) for clients in CLIENTS)
-        print(f"{name:14}{''.join(cells)}   {settings}")
-    if "beanstalkd" in about:
-        ratio = rate[OURS, 64] / rate["beanstalkd", 8]
-        print(f"Tessera with 64 clients / beanstalkd with 8: {ratio:.2f}   (goal: at least 0.7)")
+    with ExitStack() as stack:
+        spawn = multiprocessing.get_context("spawn")
+        producers = {label: stack.enter_context(ProcessPoolExecutor(1, spawn)) for label in plans}
+        for number in range(1, rounds + 1):
+            syncs.append(disk(directory))
+            for label, earlier in list(results.items()):
+                start, previous = time.monotonic(), earlier[-1] if earlier else None
+                try:
+                    earlier.append(producers[label].submit(measure, plans[label], previous).result())
+                except Exception:
+                    print(f"{label} failed and is left out:\n{traceback.format_exc()}", file=sys.stderr)
+                    del results[label]
+                    continue
+                rates = " / ".join(f"{rate:,.0f}" for rate in earlier[-1].throughput.values())
+                seconds = time.monotonic() - start
+                print(f"round {number}, {label}: {rates} tasks/s (took {seconds:.0f} s)", file=sys.stderr)
+    return results, median(syncs)
 
 
-def _cell(rounds: list[Measured], ours: float) -> str:
-    rate = median(result.rate for result in rounds)
-    flushes = "" if rounds[0].flushes is None else f"{median(result.flushes for result in rounds):.2f}"
-    return f"{rate:10,.0f}{ours / rate:7.2f}{flushes:>6}"
+def main() -> None:
+    """Run the comparison and print its results. Exit with status 1 if a product failed."""
+    arguments = parse_arguments()
+    names = [name for name in PRODUCTS if name in (arguments.products or PRODUCTS)]
+    software, dsn = f"Python {platform.python_version()}", ""
+    with ExitStack() as stack:
+        temporary = tempfile.TemporaryDirectory(prefix="tessera-peers-", dir=arguments.directory.resolve())
+        directory = Path(stack.enter_context(temporary))
+        if ON_POSTGRES.intersection(names):
+            directory.chmod(0o755)  # under root, the server runs as another user
+            (directory / "postgres").mkdir(0o700)
+            dsn = stack.enter_context(Server(directory / "postgres", SETTINGS)).dsn
+            with psycopg.connect(dsn) as connection:
+                release = connection.info.parameter_status("server_version").split()[0]
+            software += f", PostgreSQL {release} on a Unix socket with synchronous commits"
+        plans = {
+            PRODUCTS[name][0]: Plan(
+                product=f"benchmarks.peers.{PRODUCTS[name][1]}",
+                directory=directory,
+                postgres=dsn if name in ON_POSTGRES else "",
+                seconds=arguments.seconds,
+                concurrencies=tuple(arguments.concurrency or CONCURRENCIES),
+            )
+            for name in names
+        }
+        results, syncs = run_rounds(plans, arguments.rounds, directory)
+    if results:
+        print(markdown(results), end="\n\n")
+        print(
+            f"Rounds: {arguments.rounds}. {os.cpu_count()} cores, {syncs:,.0f} syncs per second, {software}."
+        )
+    if failed := [label for label in plans if label not in results]:
+        sys.exit(f"Could not measure {', '.join(failed)}: see the errors above.")
 
 
 if __name__ == "__main__":
-    with _servers:
-        main(*sys.argv[1:])
+    main()

@@ -1,0 +1,80 @@
+"""Format the results of the comparison as Markdown."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from statistics import median, quantiles
+
+from benchmarks.peers.measure import Round
+
+CONCURRENCIES = (1, 8, 64, 1_024)
+FILE, HTTP, POSTGRES = "Tessera on a file", "Tessera over HTTP", "Tessera on PostgreSQL"
+# A product and a concurrency. None stands for the concurrency at which the product is fastest.
+Cell = tuple[str, int | None]
+GOALS: tuple[tuple[Cell, Cell, str], ...] = (
+    ((FILE, 8), ("huey", 8), "at least 1"),
+    ((FILE, 64), ("huey", 64), "at least 2.5"),
+    ((HTTP, 8), ("huey", 8), "at least 0.6"),
+    ((HTTP, 64), ("huey", 64), "at least 1.5"),
+    ((HTTP, 64), ("BullMQ", 64), "target 1"),
+    ((POSTGRES, 64), ("pgqueuer", None), "at least 1, target 2"),
+    *(((name, 1_024), (name, 64), "at least 1") for name in (FILE, HTTP, POSTGRES)),
+)
+
+Results = dict[str, list[Round]]
+
+
+def markdown(results: Results) -> str:
+    """Return the table of medians, the table of ratios, and each product's settings and warnings."""
+    header = ["Product", "Tasks/s at concurrency 1", *(f"{number:,}" for number in CONCURRENCIES[1:])]
+    header += ["Enqueues/s", "In batches", "Latency p50, p99 (ms)"]
+    sections = [_table(header, (_row(name, rounds) for name, rounds in results.items()))]
+    if ratios := list(_ratios(results)):
+        sections.append(_table(["Throughput", "Relative to", "Ratio", "Goal"], ratios))
+    sections.append("\n".join(f"- **{name}:** {rounds[0].settings}." for name, rounds in results.items()))
+    sections.append("\n".join(_warnings(results)))
+    return "\n\n".join(sections)
+
+
+def _table(header: list[str], rows: Iterable[list[str]]) -> str:
+    first, *rest = (f"| {' | '.join(row)} |" for row in (header, *rows))
+    return "\n".join([first, "|---" * len(header) + "|", *rest])
+
+
+def _row(name: str, rounds: list[Round]) -> list[str]:
+    rates = [_throughput(rounds, concurrency) for concurrency in CONCURRENCIES]
+    rates += [_median(each.enqueue_rate for each in rounds), _median(each.batch_rate for each in rounds)]
+    percentiles = quantiles((1e3 * s for each in rounds for s in each.latencies), n=100, method="inclusive")
+    latency = ", ".join(f"{ms:.1f}" if ms < 10 else f"{ms:.0f}" for ms in (percentiles[49], percentiles[98]))
+    return [name, *(f"{rate:,.0f}" if rate else "" for rate in rates), latency]
+
+
+def _median(rates: Iterable[float | None]) -> float:
+    """Return the median of the rates that were measured, or 0 if there are none."""
+    return median([rate for rate in rates if rate] or [0])
+
+
+def _throughput(rounds: list[Round], concurrency: int | None) -> float:
+    if concurrency is None:
+        return max(_throughput(rounds, number) for number in CONCURRENCIES)
+    return _median(each.throughput.get(concurrency) for each in rounds)
+
+
+def _ratios(results: Results) -> Iterator[list[str]]:
+    for *cells, goal in GOALS:
+        ours, theirs = (_throughput(results.get(name, []), concurrency) for name, concurrency in cells)
+        if ours and theirs:
+            labels = [f"{name} at {f'{number:,}' if number else 'its best'}" for name, number in cells]
+            yield [*labels, f"{ours / theirs:.2f}", goal]
+
+
+def _warnings(results: Results) -> Iterator[str]:
+    logged = {
+        name: Counter(line for each in rounds for line in each.warnings) for name, rounds in results.items()
+    }
+    if not any(logged.values()):
+        yield "No warnings were logged."
+    for name, lines in logged.items():
+        if lines:
+            yield f"Warnings from {name}: {lines.total():,}, such as `{lines.most_common(1)[0][0]}`"
