@@ -21,12 +21,12 @@ class Outage:
     def __init__(self, transport: Door) -> None:
         self._transport = transport
         self.times = 0
-        self.only: str | None = None  # the only operation that fails; None for all
+        self.only: tuple[str, ...] = ()  # the only operations that fail; empty for all
         self.lose_responses = False
         self.retry_after: int | None = None
 
     def call(self, verb: str, ask: bytes, body: Any = b"") -> Any:
-        if self.times == 0 or self.only not in (None, verb):
+        if self.times == 0 or (self.only and verb not in self.only):
             return self._transport.call(verb, ask, body)
         self.times -= 1
         if self.lose_responses:

@@ -14,7 +14,8 @@ from tessera.client import AsyncTessera
 from tessera.core.errors import Unavailable
 from tessera.library import Tessera
 from tessera.worker import Worker
-from tessera.worker.held_lease import HeldLease, LeaseStatus
+from tessera.worker.batches import HeartbeatBatcher, ResultBatcher
+from tessera.worker.held_lease import HeldLease, LeaseStatus, Link
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.outcomes import Release
 from tessera.worker.store_access import ThreadedTransport
@@ -34,7 +35,9 @@ def held(world, store, outage) -> Iterator[HeldLease]:
     assert isinstance(lease, models.Lease)
     clock.observe(sent_us, lease.claimed_at)
     with ThreadPoolExecutor(1) as threads:
-        yield HeldLease(AsyncTessera(ThreadedTransport(outage, threads)), lease, world.runtime(), clock)
+        view = AsyncTessera(ThreadedTransport(outage, threads))
+        results, heartbeats = ResultBatcher(view, lambda slots: None), HeartbeatBatcher(view)
+        yield HeldLease(Link(view, results, heartbeats, world.runtime(), clock), lease)
 
 
 def test_heartbeats_come_at_half_their_interval(held) -> None:
@@ -138,7 +141,7 @@ def test_stopping_worker_still_submits_its_result(store, outage, monkeypatch) ->
 
     worker = Worker("q", Tessera(outage), grace_seconds=0, poll_seconds=0.01, listener=StoppingListener())
     worker.handles()(lambda lease, context: "an hour's work")
-    outage.only, outage.times = "submit", 1_000_000
+    outage.only, outage.times = ("submit", "submit_and_claim"), 1_000_000
 
     worker.run()
 
@@ -156,7 +159,7 @@ def test_active_work_gets_a_renewed_lease(world, store, held, outage) -> None:
     assert store.task(held.lease.task_id).fencing_token == 1
 
     held.report_progress({"progress": "page 9"})
-    outage.only, outage.times, outage.lose_responses = "heartbeat", 1, True
+    outage.only, outage.times, outage.lose_responses = ("heartbeat",), 1, True
     assert run(held.heartbeat())[0] is LeaseStatus.UNKNOWN
     world.pass_seconds(6)
 

@@ -98,21 +98,21 @@ def test_idle_worker_stops_immediately(backend) -> None:
 def test_stopping_worker_claims_nothing_new(backend, monkeypatch) -> None:
     """The check for a lease obtained by the cancelled claim does not claim a newly enqueued task."""
     claiming, late = threading.Event(), []
-    claim, clear = WorkerRun._claim, WorkerRun._release_orphan
+    claim, clear = WorkerRun._claim, WorkerRun._release_orphans
 
-    async def claims(current_run, queues, key, wait_seconds, **more):
+    async def claims(current_run, queues, key, wait_seconds, limit, **more):
         """Keep long-polling claims from reaching the service, which could give them the late task."""
         claiming.set()
         if wait_seconds:
             await asyncio.Event().wait()
-        return await claim(current_run, queues, key, wait_seconds, **more)
+        return await claim(current_run, queues, key, wait_seconds, limit, **more)
 
     async def clears(current_run, key):
         late.append(backend.enqueue())
         await clear(current_run, key)
 
     monkeypatch.setattr(WorkerRun, "_claim", claims)
-    monkeypatch.setattr(WorkerRun, "_release_orphan", clears)
+    monkeypatch.setattr(WorkerRun, "_release_orphans", clears)
     worker = backend.worker(wait_seconds=30)
     worker.handles()(print)
     running = threading.Thread(target=worker.run)

@@ -45,7 +45,7 @@ def test_idle_worker_claims_new_tasks_promptly(backend) -> None:
 
 def test_claim_outage_is_reported_and_retried(store, outage) -> None:
     """An unanswered claim is retried with the same idempotency key and costs no attempt."""
-    outage.only, outage.times, outage.lose_responses = "claim", 2, True
+    outage.only, outage.times, outage.lose_responses = ("claim",), 2, True
     store.define_queue("q", heartbeat_seconds=600)
     task_id = store.enqueue(queue="q", kind="k", brief={})
     worker = Worker("q", Tessera(outage), listener=CountingListener(), poll_seconds=0.01)
@@ -59,7 +59,7 @@ def test_claim_outage_is_reported_and_retried(store, outage) -> None:
 
 def test_retry_after_is_honoured(store, outage) -> None:
     """The worker honours Retry-After."""
-    outage.only, outage.times, outage.retry_after = "claim", 1, 1
+    outage.only, outage.times, outage.retry_after = ("claim",), 1, 1
     store.define_queue("q", heartbeat_seconds=600)
     store.enqueue(queue="q", kind="k", brief={})
     worker = Worker("q", Tessera(outage), listener=CountingListener(), poll_seconds=0.01)

@@ -18,8 +18,10 @@ from tessera.core.runtime import Runtime
 from tessera.queue.models import Lease, Receipt
 from tessera.triage.causes import truncate_error
 from tessera.worker import reports
+from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
-from tessera.worker.held_lease import TRANSIENT_ERRORS, HeldLease, LeaseStatus
+from tessera.worker.heartbeat_timer import HeartbeatTimer
+from tessera.worker.held_lease import HeldLease, LeaseStatus
 from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Unfit
 from tessera.worker.reports import Report
 
@@ -35,14 +37,18 @@ class Attempt:
     thread cannot be interrupted.
     """
 
-    def __init__(self, handler: Handler, held: HeldLease, context: Context, runtime: Runtime) -> None:
+    def __init__(
+        self, handler: Handler, held: HeldLease, context: Context, timer: HeartbeatTimer, runtime: Runtime
+    ) -> None:
+        self._timer = timer
         self._handler = handler
         self._held = held
         self._context = context
         self._runtime = runtime
         self._start_us = runtime.elapsed_us()
         self._ended: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self._given_up = asyncio.Event()
+        self._variables = contextvars.copy_context()  # includes the trace context
+        self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
         self._handed_back = False
         self.unfit: Unfit | None = None
 
@@ -58,21 +64,25 @@ class Attempt:
         """
         self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
         self._context.tell_stopping()
-        self._given_up.set()
         self._ended.cancel()  # interrupts a coroutine; a thread keeps running and its result is ignored
 
     async def run(self) -> Report:
         """Run the handler, end the lease and return a report of the outcome."""
-        heartbeats = asyncio.ensure_future(self._send_heartbeats())
+        held = self._held
+        held.when_progressed = self._hasten_heartbeat
+        self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, held.seconds_left / 2)))
         try:
             if not self._context.stopping:  # do not start if the worker is already stopping
                 self._start()
                 await self._until_ended()
             return await self._finish()
         finally:
-            heartbeats.cancel()
-            with suppress(asyncio.CancelledError):
-                await heartbeats
+            held.when_progressed = None
+            self._timer.cancel(self._beat)
+            if self._heartbeat is not None:
+                self._heartbeat.cancel()
+                with suppress(asyncio.CancelledError):
+                    await self._heartbeat
 
     # While the handler runs
 
@@ -107,23 +117,31 @@ class Attempt:
             self._ended.set_exception(failure)
 
     async def _until_ended(self) -> None:
-        giving_up = asyncio.ensure_future(self._given_up.wait())
-        await asyncio.wait({self._ended, giving_up}, return_when=asyncio.FIRST_COMPLETED)
-        giving_up.cancel()
-        if not self._ended.done() and isinstance(self._ended, asyncio.Task):
-            await asyncio.wait({self._ended})  # let the cancelled handler clean up
+        """Wait for the handler, and for its cleanup if it is a cancelled coroutine."""
+        try:
+            await self._ended
+        except BaseException:  # `_outcome` reads the handler's exception
+            if not self._ended.done():
+                raise
 
-    async def _send_heartbeats(self) -> None:
-        """Send heartbeats until the lease ends.
+    def _beat(self) -> None:
+        self._heartbeat = asyncio.create_task(self._send_heartbeat(), context=self._variables)
 
-        Then interrupt the handler, unless the handler ended the lease itself.
+    def _hasten_heartbeat(self) -> None:
+        if (seconds := self._held.seconds_until_progress()) is not None:
+            self._timer.hasten(self._beat, seconds)
+
+    async def _send_heartbeat(self) -> None:
+        """Send a heartbeat and schedule the next one.
+
+        If the lease has ended, interrupt the handler, unless the handler ended the lease itself.
         """
-        pause = min(self._held.interval_seconds, max(0.0, self._held.seconds_left / 2))
-        while True:
-            await self._held.sleep_until_due(pause)
-            status, pause = await self._held.heartbeat()
-            if status in (LeaseStatus.LOST, LeaseStatus.EXPIRED):
-                break
+        status, pause = await self._held.heartbeat()
+        if status in (LeaseStatus.LIVE, LeaseStatus.UNKNOWN):
+            self._heartbeat = None
+            self._timer.schedule(self._beat, pause)
+            self._hasten_heartbeat()
+            return
         if status is LeaseStatus.LOST and await self._held.was_handed_back():
             self._handed_back = True
             return

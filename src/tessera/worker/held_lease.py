@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from enum import Enum
 from typing import Any, Final, TypeVar
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from tessera import models
 from tessera.client import AsyncTessera
 from tessera.core import errors
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.worker.batches import TRANSIENT_ERRORS, Batcher
+from tessera.worker.free_slots import Slot
 from tessera.worker.lease_clock import StoreClock, deadline_us
 from tessera.worker.outcomes import Release
 
@@ -26,8 +27,8 @@ TRIES_MIN: Final = 5
 END_SECONDS_MIN: Final = 5.0  # minimum time allowed for ending a lease, even one that may have expired
 QUERY_SECONDS: Final = 2.0  # timeout for queries about the state of a lease
 WARN_AFTER_SECONDS: Final = 1.0  # delay before warning that the store has not accepted a result
+WARN_STEPS: Final = 10  # that delay is counted in steps, so that a blocked event loop uses up only one
 PROGRESS_SECONDS: Final = 1.0  # minimum interval between heartbeats that carry progress
-TRANSIENT_ERRORS: Final = (errors.Unavailable, errors.RateLimited)
 T = TypeVar("T")
 log = logging.getLogger("tessera.worker")
 
@@ -41,6 +42,21 @@ class LeaseStatus(Enum):
     EXPIRED = "the store is unavailable and the lease has expired by the local clock"
 
 
+class Link(Struct, frozen=True):
+    """A worker's access to its store, shared by all of its leases.
+
+    `on_submit_delayed` is called if the store is slow to accept a result. Its arguments are the lease and the
+    total number of seconds for which the submit will be retried.
+    """
+
+    store: AsyncTessera
+    results: Batcher
+    heartbeats: Batcher
+    runtime: Runtime
+    clock: StoreClock
+    on_submit_delayed: Callable[[models.Lease, float], None] = lambda lease, seconds: None
+
+
 class HeldLease:
     """A lease held by this worker.
 
@@ -49,32 +65,24 @@ class HeldLease:
     retried.
     """
 
-    def __init__(
-        self,
-        store: AsyncTessera,
-        lease: models.Lease,
-        runtime: Runtime,
-        clock: StoreClock,
-        on_submit_delayed: Callable[[float], None] = lambda seconds: None,
-    ) -> None:
-        """Track a newly claimed lease.
-
-        `on_submit_delayed` is called if the store is slow to accept a result. Its argument is the total
-        number of seconds for which the submit will be retried.
-        """
+    def __init__(self, link: Link, lease: models.Lease, slot: Slot | None = None) -> None:
+        """Track a newly claimed lease. Submitting a successful result may pass `slot` on to the next task."""
         self.lease = lease
-        self._on_submit_delayed = on_submit_delayed
-        self._store = store
-        self._runtime = runtime
-        self._clock = clock
-        self._deadline_us = deadline_us(clock, lease)
+        self._link = link
+        self._slot = slot
+        self._store = link.store
+        self._runtime = link.runtime
+        self._clock = link.clock
+        self._deadline_us = deadline_us(link.clock, lease)
+        self._delay_timer: asyncio.TimerHandle | None = None
         self._retry_timeout: asyncio.Timeout | None = None
         self._is_submitting = False
         self._release_seconds: float | None = None
         self._result_seconds: float | None = None
         self._unsent_progress: dict[str, Any] = {}  # progress to send with the next heartbeat
-        self._has_progress = asyncio.Event()
+        self._has_progress = False  # reported since the last heartbeat was sent
         self._progress_sent_us = 0
+        self.when_progressed: Callable[[], None] | None = None
         self.when_renewed: Callable[[models.Lease], None] = lambda lease: None
         self.shows_life: Callable[[], bool] = lambda: False  # True if the work was active since the last call
         self._made_progress = False  # this process reported progress under the current lease
@@ -99,7 +107,9 @@ class HeldLease:
         """Add progress to the next heartbeat and send that heartbeat early."""
         self._unsent_progress |= progress
         self._made_progress = True
-        self._has_progress.set()
+        self._has_progress = True
+        if self.when_progressed is not None:
+            self.when_progressed()
 
     def checkpoint_saved(self) -> None:
         """Record that the handler saved a checkpoint.
@@ -115,17 +125,11 @@ class HeldLease:
         """
         return fencing_token in (self._renewing_token, self.lease.fencing_token - 1)
 
-    async def sleep_until_due(self, seconds: float) -> None:
-        """Sleep for `seconds`, until the next heartbeat is due.
-
-        Wake early if the handler reports progress. Even then, wait until a second has passed since progress
-        was last sent.
-        """
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._has_progress.wait()
-                since = (self._runtime.elapsed_us() - self._progress_sent_us) / SECOND_US
-                await asyncio.sleep(max(0.0, PROGRESS_SECONDS - since))
+    def seconds_until_progress(self) -> float | None:
+        """Return the seconds until new progress may be sent, or None if the handler has reported none."""
+        if not self._has_progress:
+            return None
+        return max(0.0, PROGRESS_SECONDS - (self._runtime.elapsed_us() - self._progress_sent_us) / SECOND_US)
 
     async def heartbeat(self) -> tuple[LeaseStatus, float]:
         """Send a heartbeat. Return the lease's status and the seconds until the next heartbeat is due.
@@ -135,13 +139,14 @@ class HeldLease:
         the lease has certainly expired.
         """
         progress, self._unsent_progress = self._unsent_progress, {}
-        self._has_progress.clear()
+        self._has_progress = False
         self._progress_sent_us = self._runtime.elapsed_us() if progress else self._progress_sent_us
         token = self.lease.fencing_token
         renew = self._may_renew and (self._renewing_token == token or await self._needs_renewal())
         if renew:
             self._renewing_token = token
-        beat = self._store.heartbeat(self.lease.task_id, token, **progress, renew=renew)
+        request = {"task_id": self.lease.task_id, "fencing_token": token, **progress}
+        beat = self._link.heartbeats.call(request | {"renew": True} if renew else request)
         seconds = self.seconds_left + self._clock.uncertainty_seconds
         try:
             async with asyncio.timeout(max(HEARTBEAT_TIMEOUT_SECONDS_MIN, seconds)):
@@ -209,9 +214,20 @@ class HeldLease:
     async def submit(self, ok: bool, output: Any, error: str | None) -> models.Receipt:
         """Submit the result with the idempotency key `TASK:TOKEN`, which `tessera submit` also uses."""
         task_id = self.lease.task_id
-        return await self._end_lease(
-            lambda token: self._store.submit(task_id, token, output, f"{task_id}:{token}", ok=ok, error=error)
-        )
+
+        def send(token: int) -> Awaitable[models.Receipt]:
+            request = {
+                "task_id": task_id,
+                "fencing_token": token,
+                "output": output,
+                "idempotency_key": f"{task_id}:{token}",
+                "ok": ok,
+                "error": error,
+            }
+            # A failure claims nothing: the listener may want to stop the worker when it hears of it.
+            return self._link.results.call(request, self._slot if ok else None)
+
+        return await self._end_lease(send)
 
     async def retry_at(self, receipt: models.Receipt) -> str | None:
         """Return the time (RFC 3339, UTC) at which a failed task will be retried.
@@ -297,9 +313,8 @@ class HeldLease:
         self._is_submitting = is_result
         limit = self._result_seconds if is_result else self._release_seconds
         seconds = max(END_SECONDS_MIN, self.seconds_left) if limit is None else limit
-        warning = asyncio.get_running_loop().call_later(WARN_AFTER_SECONDS, self._on_submit_delayed, seconds)
-        if not is_result:  # an unreleased lease just expires, so no result is at risk
-            warning.cancel()
+        if is_result:  # an unreleased lease just expires, so no result is at risk
+            self._warn_after(WARN_STEPS, seconds)
         try:
             async with asyncio.timeout(seconds) as self._retry_timeout:
                 return await self._retry(action)
@@ -308,8 +323,17 @@ class HeldLease:
             end = "the worker stopped" if hurried else "the lease expired"
             raise errors.Unavailable(f"the store did not respond before {end}", definite=False) from None
         finally:
-            warning.cancel()
+            if self._delay_timer is not None:
+                self._delay_timer.cancel()
             self._retry_timeout = None
+
+    def _warn_after(self, steps: int, retry_seconds: float) -> None:
+        if steps:
+            self._delay_timer = asyncio.get_running_loop().call_later(
+                WARN_AFTER_SECONDS / WARN_STEPS, self._warn_after, steps - 1, retry_seconds
+            )
+        else:
+            self._link.on_submit_delayed(self.lease, retry_seconds)
 
     async def _retry(self, action: Callable[[int], Awaitable[T]]) -> T:
         tried = 0

@@ -1,4 +1,4 @@
-"""The worker's main loop. It runs several slots: concurrent coroutines that each process one task at a time.
+"""The worker's main loop: a dispatcher that claims tasks for the free slots and starts an attempt at each.
 
 Why: docs/decisions/clients-and-workers.md#the-worker-is-an-event-loop
 """
@@ -6,8 +6,9 @@ Why: docs/decisions/clients-and-workers.md#the-worker-is-an-event-loop
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import sys
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
@@ -21,10 +22,13 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying
 from tessera.library import Tessera
-from tessera.queue.models import Empty, Lease, QueueCounts
+from tessera.queue.models import Empty, Lease, Leases, QueueCounts
 from tessera.worker.attempt import Attempt, Handler
+from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher
 from tessera.worker.context import Context
-from tessera.worker.held_lease import TRANSIENT_ERRORS, HeldLease
+from tessera.worker.free_slots import Slot, Slots
+from tessera.worker.heartbeat_timer import HeartbeatTimer
+from tessera.worker.held_lease import HeldLease, Link
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.reports import Listener, Log, Report
 
@@ -53,8 +57,9 @@ class Settings(Struct, frozen=True):
 class WorkerRun:
     """One run of a worker on one event loop.
 
-    The run consists of slots: concurrent coroutines that each process one task at a time. An error in any
-    slot stops the run and is re-raised.
+    One dispatcher fills all slots. A finished task's slot is usually refilled by the request that submits its
+    result. If a callback must permit each claim, every slot has its own dispatcher instead, which claims only
+    after the slot's previous task was reported. An error in any part stops the run and is re-raised.
     """
 
     def __init__(
@@ -81,37 +86,46 @@ class WorkerRun:
         self._stopping = asyncio.Event()  # set when no more tasks may be claimed
         self._attempts: set[Attempt] = set()
         self._last: Report | None = None
+        self._dispatched: list[Slots] = []  # each dispatcher's slots
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._all_done = asyncio.Event()
+        self._error: BaseException | None = None
+        self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
+        self._is_single = settings.once or settings.claim_once
+        self._timer = HeartbeatTimer()
+        on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
+        results, heartbeats = ResultBatcher(async_store, self._refill), HeartbeatBatcher(async_store)
+        self._link = Link(async_store, results, heartbeats, runtime, self._clock, on_delay)
 
     async def work(self, slots: int) -> Report | None:
-        """Run `slots` concurrent loops that claim and process tasks, until all have exited.
-
-        Return the report of the last attempt.
-        """
-        single = self._settings.once or self._settings.claim_once
-        running = [asyncio.ensure_future(self._slot()) for _ in range(1 if single else slots)]
+        """Process up to `slots` tasks at a time, until the run ends. Return the last attempt's report."""
+        sizes = [1] if self._is_single else [slots] if self._may_claim is None else [1] * slots
+        self._dispatched = [Slots(size) for size in sizes]
+        self._spawn(self._begin())
         try:
-            _, others = await asyncio.wait(running, return_when=asyncio.FIRST_EXCEPTION)
-            if others:  # one slot raised an error, so stop the others
-                self.stop()
-                await asyncio.wait(others)
+            await self._until_done()
         except asyncio.CancelledError:
             self.stop(at_once=True)
-            await asyncio.wait(running)
+            await self._until_done()
             raise
-        for slot in running:
-            slot.result()
+        finally:
+            self._timer.close()
+        if self._error is not None:
+            raise self._error
         return self._last
 
     def finish(self) -> None:
         """Stop claiming and let running handlers finish."""
         self._stopping.set()
+        for slots in self._dispatched:
+            slots.changed.set()
 
     def stop(self, at_once: bool = False) -> None:
         """Stop claiming tasks, and ask the running handlers to stop.
 
         Unfinished tasks are released after the grace period, or immediately if `at_once` is set.
         """
-        self._stopping.set()
+        self.finish()
         for attempt in self._attempts:
             attempt.stop()
         if at_once:
@@ -123,23 +137,67 @@ class WorkerRun:
         for attempt in self._attempts:
             attempt.give_up(at_once)
 
-    async def _slot(self) -> None:
-        if self._clock.is_unknown:
-            await self._sync_clock()
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work, context=self._variables.copy())
+        self._tasks.add(task)
+        task.add_done_callback(self._reap)
+
+    def _reap(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None and self._error is None:
+            self._error = error
+            self.stop()
+        if not self._tasks:
+            self._all_done.set()
+
+    async def _until_done(self) -> None:
+        while True:
+            if not self._tasks:
+                await self._link.heartbeats.close()
+                await self._link.results.close()  # a claim that this cancels leaves a task to clean up
+                if not self._tasks:
+                    return
+            self._all_done.clear()
+            await self._all_done.wait()
+
+    async def _begin(self) -> None:
+        await self._sync_clock()
+        for slots in self._dispatched:
+            self._spawn(self._dispatch(slots))
+
+    async def _dispatch(self, slots: Slots) -> None:
+        """Claim tasks whenever some of `slots` are free.
+
+        The idempotency key changes only after a claim has returned leases. If a response is lost, the next
+        claim therefore returns the same leases.
+        """
         key = self._runtime.new_id("work:")
         while not self._stopping.is_set():
-            response = await self._next(key)
-            if isinstance(response, Lease):
+            slots.changed.clear()
+            if not slots.free:
+                await slots.changed.wait()
+                continue
+            try:
+                response = await self._next(slots, key)
+            except TRANSIENT_ERRORS as error:
+                await self._back_off(error)
+                response = 0.0
+                if self._stopping.is_set() and not error.definite:
+                    await self._release_orphans(key)
+            if isinstance(response, list):
                 key = self._runtime.new_id("work:")
-                await self._process(response)
-                if self._settings.once:
+                self._start(response, slots)
+                if self._is_single:
                     return
-            elif response is None:
+            elif response is None or self._settings.claim_once:
                 return
             else:
-                await self._sleep(response)
-            if self._settings.claim_once:
-                return
+                await _wait(slots.changed, response)
+
+    async def _back_off(self, error: TesseraError) -> None:
+        self._listener.cannot_claim(error)
+        seconds = (error.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
+        await _wait(self._stopping, seconds)
 
     async def _sync_clock(self) -> None:
         """Estimate the offset of the store's clock from a health check.
@@ -153,56 +211,94 @@ class WorkerRun:
             if health is not None:
                 self._clock.observe(sent_us, health.time, self._runtime.elapsed_us())
 
-    async def _next(self, key: str) -> Lease | float | None:
-        """Try to claim a task.
+    async def _next(self, slots: Slots, key: str) -> list[Lease] | float | None:
+        """Try to claim tasks for the free slots.
 
-        Return the lease, or the seconds to wait before trying again, or None if this claim loop should exit.
-
-        `key` is the claim's idempotency key. If a response is lost, retrying with the same key returns the
-        same lease.
+        Return the leases, or the seconds to wait before trying again, or None if the dispatcher should exit.
         """
         queues = self._settings.queues
-        try:
-            if self._may_claim is not None:
-                decision = await self._unless_stopped(self._may_claim())
-                if isinstance(decision, list):
-                    queues = decision
-                elif decision is None or (decision and self._settings.drain and await self._is_drained()):
-                    return None
-                elif decision:
-                    return decision
-            sent_us = self._runtime.elapsed_us()
-            claim = self._claim(queues, key, self._settings.wait_seconds if self._waits else 0)
-            response = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
-            if response is None:
-                await self._release_orphan(key)
+        if self._may_claim is not None:
+            decision = await self._unless_stopped(self._may_claim())
+            if isinstance(decision, list):
+                queues = decision
+            elif decision is None or (decision and await self._has_drained(slots)):
                 return None
-            if isinstance(response, Lease):
-                self._clock.observe(sent_us, response.claimed_at, self._runtime.elapsed_us())
-                return response
-            if self._settings.drain:
-                drained = await self._unless_stopped(self._is_drained())
-                if drained is not False:
-                    return None
-        except TRANSIENT_ERRORS as error:
-            self._listener.cannot_claim(error)
-            return (error.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
+            elif decision:
+                return decision
+        sent_us, limit = self._runtime.elapsed_us(), slots.claim_limit
+        claim = self._claim(queues, key, self._settings.wait_seconds if self._waits else 0, limit)
+        response = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
+        if response is None:
+            await self._release_orphans(key)
+            return None
+        if isinstance(response, Leases):
+            self._observe(sent_us, response.leases)
+            slots.take(len(response.leases), limit)
+            return response.leases
+        slots.take(0, limit)
+        if await self._has_drained(slots):
+            return None
         if not self._waits:
             return min(response.retry_after_seconds, self._settings.poll_seconds)
         waited = (self._runtime.elapsed_us() - sent_us) / SECOND_US
         return max(0.0, response.retry_after_seconds - waited)
 
     async def _claim(
-        self, queues: list[str], key: str, wait_seconds: float, kinds: Sequence[str] | None = None
-    ) -> Lease | Empty:
-        return await self._async_store.claim_or_wait(
-            queues,
-            self._settings.name,
-            self._kinds if kinds is None else list(kinds),
-            self._settings.effect_classes,
-            idempotency_key=key,
-            wait_seconds=wait_seconds,
+        self, queues: list[str], key: str, wait_seconds: float, limit: int, kinds: list[str] | None = None
+    ) -> Leases | Empty:
+        store, name, effects = self._async_store, self._settings.name, self._settings.effect_classes
+        kinds = self._kinds if kinds is None else kinds
+        if self._dispatched[0].size > 1:  # even for one task: an earlier claim with this key may have more
+            return await store.claim_batch_or_wait(
+                queues, name, limit, kinds, effects, idempotency_key=key, wait_seconds=wait_seconds
+            )
+        response = await store.claim_or_wait(
+            queues, name, kinds, effects, idempotency_key=key, wait_seconds=wait_seconds
         )
+        return Leases([response]) if isinstance(response, Lease) else response
+
+    def _observe(self, sent_us: int, leases: list[Lease]) -> None:
+        if leases:
+            self._clock.observe(sent_us, leases[-1].claimed_at, self._runtime.elapsed_us())
+
+    def _refill(self, finished: list[Slot]) -> Refill | None:
+        """Take over the slots of finished tasks, and return a claim to send along with their results."""
+        if self._is_single or self._may_claim is not None or self._stopping.is_set():
+            return None
+        limit = sum(slot.pass_on() for slot in finished)
+        if not limit:
+            return None
+        settings, key, sent_us = self._settings, self._runtime.new_id("work:"), self._runtime.elapsed_us()
+        fields = {
+            "queues": settings.queues,
+            "worker": settings.name,
+            "kinds": self._kinds,
+            "effect_classes": settings.effect_classes,
+            "limit": limit,
+            "idempotency_key": key,
+        }
+        answered = partial(self._refilled, limit, sent_us)
+        return Refill(fields, answered, lambda: self._spawn(self._repeat_claim(key, limit, answered)))
+
+    def _refilled(self, limit: int, sent_us: int, leases: list[Lease]) -> None:
+        (slots,) = self._dispatched
+        self._observe(sent_us, leases)
+        self._start(leases, slots)
+        slots.give_back(limit - len(leases), found_nothing=True)
+
+    async def _repeat_claim(self, key: str, limit: int, answered: Callable[[list[Lease]], None]) -> None:
+        """Repeat the claim of a failed `submit_and_claim`, to get the leases that it may have obtained."""
+        while not self._stopping.is_set():
+            claim = self._claim(self._settings.queues, key, 0, limit)
+            try:
+                response = await self._unless_stopped(claim, LAST_CLAIM_SECONDS)
+            except TRANSIENT_ERRORS as error:
+                await self._back_off(error)
+                continue
+            if response is not None:
+                answered(response.leases if isinstance(response, Leases) else [])
+                return
+        await self._release_orphans(key)
 
     async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
         """Await a request. If the worker stops first, cancel the request and return None.
@@ -225,48 +321,58 @@ class WorkerRun:
             stopping.cancel()
             request.cancel()
 
-    async def _release_orphan(self, key: str) -> None:
-        """Release the lease that a cancelled claim request may have obtained.
+    async def _release_orphans(self, key: str) -> None:
+        """Release the leases that a cancelled or unanswered claim may have obtained.
 
-        To find the lease, repeat the claim with the same idempotency key. The repeated claim has an empty
-        list of task kinds, so it cannot lease a new task.
+        To find them, repeat the claim with the same idempotency key. The repeated claim has an empty list of
+        task kinds, so it cannot lease a new task.
         """
         with suppress(TesseraError, TimeoutError):
             async with asyncio.timeout(ORPHAN_SECONDS):
-                response = await self._claim(self._settings.queues, key, 0, kinds=[])
-                if isinstance(response, Lease):
-                    await self._async_store.release(response.task_id, response.fencing_token)
+                response = await self._claim(self._settings.queues, key, 0, 1, kinds=[])
+                leases = response.leases if isinstance(response, Leases) else []
+                releases = (self._async_store.release(each.task_id, each.fencing_token) for each in leases)
+                await asyncio.gather(*releases, return_exceptions=True)
 
-    async def _is_drained(self) -> bool:
-        queues = (await self._async_store.counts()).queues
-        named = [queues.get(name, QueueCounts()) for name in self._settings.queues]
+    async def _has_drained(self, slots: Slots) -> bool:
+        """Return True if the worker exits when its queues are empty, and they are."""
+        if not self._settings.drain or slots.free < slots.size:
+            return False
+        response = await self._unless_stopped(self._async_store.counts())
+        if response is None:
+            return True
+        named = [response.queues.get(name, QueueCounts()) for name in self._settings.queues]
         return not any(counts.ready or counts.leased or counts.waiting for counts in named)
 
-    async def _sleep(self, seconds: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._stopping.wait()
+    def _start(self, leases: list[Lease], slots: Slots) -> None:
+        for lease in leases:
+            self._spawn(self._process(lease, Slot(slots)))
 
-    async def _process(self, lease: Lease) -> None:
-        listener: Any = self._listener
-        on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
-        held = HeldLease(self._async_store, lease, self._runtime, self._clock, partial(on_delay, lease))
-        context = Context(self._store, held)
+    async def _process(self, lease: Lease, slot: Slot) -> None:
+        """Run an attempt and report it. After an error, which stops the run, the slot is not freed."""
+        held = HeldLease(self._link, lease, slot)
         handler = self._handlers.get(lease.kind) or self._handlers[ANY]
-        attempt = Attempt(handler, held, context, self._runtime)
-        self._attempts.add(attempt)
-        if self._stopping.is_set():
-            attempt.stop()
-        try:
-            with _in_trace(lease) as span:
-                self._last = await attempt.run()
-                if span is not None:
-                    span.set_attribute("tessera.outcome", self._last.word)
-        finally:
-            self._attempts.discard(attempt)
-        self._listener.settled(self._last)
+        with _in_trace(lease) as span:
+            attempt = Attempt(handler, held, Context(self._store, held), self._timer, self._runtime)
+            self._attempts.add(attempt)
+            if self._stopping.is_set():
+                attempt.stop()
+            try:
+                self._last = report = await attempt.run()
+            finally:
+                self._attempts.discard(attempt)
+            if span is not None:
+                span.set_attribute("tessera.outcome", report.word)
+        self._listener.settled(report)
         if attempt.unfit is not None:
             raise attempt.unfit
+        slot.free()
+
+
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
 
 
 @contextmanager

@@ -1,0 +1,216 @@
+"""Combine the requests that a worker's attempts make at the same time.
+
+An attempt makes one request and gets its own response or error, as if it had called the store itself.
+
+Why: docs/decisions/clients-and-workers.md#the-worker-batches-without-waiting
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+from msgspec import Raw, Struct
+
+from tessera.client import AsyncTessera
+from tessera.core import errors, trace_context
+from tessera.core.canonical_json import strict_json
+from tessera.core.limits import SUBMITS_PER_BATCH_MAX
+from tessera.library.json_to_python import with_values
+from tessera.queue.models import Lease
+from tessera.worker.free_slots import Slot
+
+ENTRIES_MAX: Final = SUBMITS_PER_BATCH_MAX
+BYTES_MAX: Final = 256 << 10  # too small to exceed the service's limit on arrays and objects in a body
+IN_FLIGHT: Final = 2  # one batch for the store to work on, while the worker handles the other's response
+SLOW_SECONDS: Final = 0.05  # after this long, a batch no longer holds back later entries
+TRANSIENT_ERRORS: Final = (errors.Unavailable, errors.RateLimited)
+UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an older service
+
+
+class Entry(Struct, frozen=True):
+    """One attempt's encoded request, the future for its response, and the slot that it can pass on."""
+
+    request: Raw
+    response: asyncio.Future[Any]
+    slot: Slot | None
+
+
+class Batcher:
+    """Sends the requests for one operation, in batches when several are ready.
+
+    A request leaves on the next iteration of the event loop, unless `IN_FLIGHT` batches are under way. It
+    then joins the batch that leaves when one of those returns or turns out to be slow, or when it is full.
+    """
+
+    def __init__(self, store: AsyncTessera, operation: str) -> None:
+        self._store = store
+        self._operation = operation
+        self._context = contextvars.copy_context()  # a batch belongs to no attempt's trace
+        self._waiting: list[Entry] = []
+        self._waiting_bytes = 0
+        self._requests: set[asyncio.Task[None]] = set()
+        self._recent: dict[asyncio.Task[None], asyncio.TimerHandle] = {}  # requests that are not slow yet
+
+    async def call(self, fields: Mapping[str, Any], slot: Slot | None = None) -> Any:
+        """Run the operation and return its response.
+
+        A large request is sent alone. So is one in a recorded trace, because a request has only one trace.
+        """
+        request = strict_json(fields)
+        if len(request) > BYTES_MAX or _is_traced():
+            return await self._store.door.call(self._operation, request)
+        if len(self._waiting) == ENTRIES_MAX or self._waiting_bytes + len(request) > BYTES_MAX:
+            self._flush()
+        loop = asyncio.get_running_loop()
+        if not self._waiting:
+            loop.call_soon(self._flush_unless_busy)
+        response = loop.create_future()
+        self._waiting.append(Entry(Raw(request), response, slot))
+        self._waiting_bytes += len(request)
+        return await response
+
+    async def close(self) -> None:
+        """Cancel the requests that are still under way. Call this when no attempt waits for a response."""
+        for request in self._requests:
+            request.cancel()
+        if self._requests:
+            await asyncio.wait(self._requests)
+
+    async def _send(self, entries: list[Entry]) -> None:
+        """Send the entries and deliver their responses. Subclasses do this with one request if they can."""
+        await self._send_each(entries)
+
+    async def _send_each(self, entries: list[Entry]) -> None:
+        if len(entries) == 1:
+            await self._send_one(entries[0])
+        else:
+            await asyncio.gather(*map(self._send_one, entries))
+
+    async def _send_one(self, entry: Entry) -> None:
+        try:
+            outcome = await self._store.door.call(self._operation, bytes(entry.request))
+        except Exception as error:
+            outcome = error
+        _deliver([entry], [outcome])
+
+    async def _request(self, operation: str, **fields: Any) -> Any:
+        return await self._store.door.call(operation, msgspec.json.encode(fields))
+
+    def _flush_unless_busy(self) -> None:
+        if len(self._recent) < IN_FLIGHT:
+            self._flush()
+
+    def _flush(self) -> None:
+        entries = [entry for entry in self._waiting if not entry.response.done()]
+        self._waiting, self._waiting_bytes = [], 0
+        if entries:
+            loop = asyncio.get_running_loop()
+            request = loop.create_task(self._send_or_split(entries), context=self._context.copy())
+            self._requests.add(request)
+            self._recent[request] = loop.call_later(SLOW_SECONDS, self._make_room, request)
+            request.add_done_callback(self._make_room)
+
+    async def _send_or_split(self, entries: list[Entry]) -> None:
+        """Send a batch. If it is rejected as a whole, send each entry alone, so that only a bad one fails."""
+        try:
+            await self._send(entries)
+        except TRANSIENT_ERRORS as error:  # each attempt retries for as long as its own lease allows
+            _deliver(entries, [error] * len(entries))
+        except Exception:
+            await self._send_each(entries)
+
+    def _make_room(self, request: asyncio.Task[None]) -> None:
+        if request.done():
+            self._requests.discard(request)
+        if (timer := self._recent.pop(request, None)) is not None:
+            timer.cancel()
+            self._flush_unless_busy()
+
+
+class HeartbeatBatcher(Batcher):
+    """Sends heartbeats together, or one by one to a service without `heartbeat_batch`."""
+
+    def __init__(self, store: AsyncTessera) -> None:
+        super().__init__(store, "heartbeat")
+        self._is_supported = True
+
+    async def _send(self, entries: list[Entry]) -> None:
+        if len(entries) == 1 or not self._is_supported:
+            await self._send_each(entries)
+            return
+        try:
+            response = await self._request("heartbeat_batch", heartbeats=[each.request for each in entries])
+        except UNKNOWN_OPERATION:
+            self._is_supported = False
+            raise
+        _deliver(entries, response.results)
+
+
+class Refill(Struct, frozen=True):
+    """A claim for the slots of finished tasks, which is sent along with their results."""
+
+    fields: Mapping[str, Any]
+    answered: Callable[[list[Lease]], None]
+    unanswered: Callable[[], None]  # the request failed, but it may have leased tasks
+
+
+class ResultBatcher(Batcher):
+    """Submits results together, and claims the next tasks for their slots in the same request."""
+
+    def __init__(self, store: AsyncTessera, refills: Callable[[list[Slot]], Refill | None]) -> None:
+        super().__init__(store, "submit")
+        self._refills = refills
+        self._is_supported = True
+        self._is_failing = False  # without this, tasks would pile up while only their results are refused
+
+    async def _send(self, entries: list[Entry]) -> None:
+        may_claim = self._is_supported and not self._is_failing
+        refill = self._refills([each.slot for each in entries if each.slot]) if may_claim else None
+        submits = [entry.request for entry in entries]
+        try:
+            if refill is not None:
+                await self._submit_and_claim(entries, submits, refill)
+            elif len(entries) > 1:
+                _deliver(entries, (await self._request("submit_batch", submits=submits)).results)
+            else:
+                _deliver(entries, [await self._store.door.call("submit", bytes(submits[0]))])
+        except TRANSIENT_ERRORS:
+            self._is_failing = True
+            raise
+        self._is_failing = False
+
+    async def _submit_and_claim(self, entries: list[Entry], submits: list[Raw], refill: Refill) -> None:
+        try:
+            response = await self._request("submit_and_claim", submits=submits, **refill.fields)
+            leases = with_values(response.leases)
+            _deliver(entries, response.results)
+            await asyncio.sleep(0)  # the listener hears of these results first, and may stop the worker
+        except BaseException as error:
+            if isinstance(error, UNKNOWN_OPERATION):
+                self._is_supported = False
+            refill.unanswered()
+            raise
+        refill.answered(leases)
+
+
+def _deliver(entries: Sequence[Entry], outcomes: Sequence[Any]) -> None:
+    """Give each entry its response, exception or problem document, unless its attempt has stopped waiting."""
+    for entry, outcome in zip(entries, outcomes, strict=True):
+        if entry.response.done():
+            continue
+        if isinstance(outcome, dict):
+            entry.response.set_exception(errors.from_problem(outcome))
+        elif isinstance(outcome, Exception):
+            entry.response.set_exception(outcome)
+        else:
+            entry.response.set_result(outcome)
+
+
+def _is_traced() -> bool:
+    """Return True if the current trace has the `sampled` flag."""
+    traceparent = trace_context.current()
+    return traceparent is not None and int(traceparent[-1], 16) % 2 == 1
