@@ -5,7 +5,7 @@ Operations use `Transaction`. The library, CLI and service use `Engine` or `Asyn
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from msgspec import Struct
@@ -148,6 +148,18 @@ class LoopWrites(Protocol):
 
     def submit(self, verb: Verb, *args: Any) -> Awaitable[Any]:
         """Run `verb(tx, runtime, *args)` in a transaction."""
+
+    def forget_changes(self) -> None:
+        """Make `changed` ignore the commits so far. Call this before each claim."""
+
+    async def changed(self, queues: Collection[str]) -> None:
+        """Wait until a commit by any process may have made a task ready in one of the queues.
+
+        This is only a hint: it can return without a new task, and it misses the end of a task's delay.
+        """
+
+    def close(self) -> None:
+        """Stop watching for commits. The engine stays open."""
 
 
 @runtime_checkable

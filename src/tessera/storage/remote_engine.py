@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -79,6 +79,12 @@ class _BaseEngine:
 class RemoteEngine(_BaseEngine):
     """An `Engine` for a remote database. Safe to use from any thread."""
 
+    def __init__(self, backend: Backend, *, notifies: bool = False) -> None:
+        """Wrap a backend. Set `notifies` if listening for its commits needs no polling."""
+        super().__init__(backend)
+        self._may_listen = notifies  # False once the backend is listening
+        self._watchers: set[Callable[[CommitSummary], None]] = set()
+
     def submit(self, verb: Verb, *args: Any) -> Answer:
         """Queue an operation and return a future for its result."""
         future: Future[Any] = Future()
@@ -94,10 +100,30 @@ class RemoteEngine(_BaseEngine):
         """Return an interface through which an event loop shares this engine's threads and connections."""
         return RemoteLoopWrites(self, loop)
 
+    def watch(self, callback: Callable[[CommitSummary], None]) -> None:
+        """Call `callback`, from any thread, after each commit that the database reports.
+
+        The first call opens a connection for notifications. It is shared, and stays open with the store.
+        """
+        self._watchers.add(callback)
+        if self._may_listen and self._closed_reason is None:
+            with self._closing:
+                if self._may_listen and self._closed_reason is None:
+                    self._may_listen = False
+                    self._backend.listen(self._notify)
+
+    def unwatch(self, callback: Callable[[CommitSummary], None]) -> None:
+        """Remove a callback that was passed to `watch`."""
+        self._watchers.discard(callback)
+
     def read(self, query: Verb, *args: Any) -> Any:
         """Run a read-only operation in the calling thread."""
         self._check_open()
         return self._backend.reader(query, *args)()
+
+    def _notify(self, news: CommitSummary) -> None:
+        for callback in self._watchers.copy():
+            callback(news)
 
     def _check_open(self) -> None:
         if self._closed_reason is not None:
@@ -110,12 +136,34 @@ class RemoteLoopWrites:
     def __init__(self, engine: RemoteEngine, loop: asyncio.AbstractEventLoop) -> None:
         self._engine = engine
         self._loop = loop
+        self._wanted: Collection[str] = ()  # the queues that `changed` last waited for
+        self._changed = asyncio.Event()
 
     def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
         """Queue an operation and return a future for its result."""
         future: asyncio.Future[Any] = self._loop.create_future()
         self._engine.add(Job(verb, args, partial(self._call_on_loop, resolve, future)))
         return future
+
+    def forget_changes(self) -> None:
+        """Make `changed` ignore the commits so far."""
+        self._changed.clear()
+
+    async def changed(self, queues: Collection[str]) -> None:
+        """Wait for a notification that a task may have become ready in one of the queues."""
+        if queues != self._wanted:  # earlier notifications for these queues were missed
+            self._wanted = queues
+            self._engine.watch(self._on_commit)
+        else:
+            await self._changed.wait()
+
+    def close(self) -> None:
+        """Stop watching for commits."""
+        self._engine.unwatch(self._on_commit)
+
+    def _on_commit(self, news: CommitSummary) -> None:
+        if news.foreign or not news.ready.isdisjoint(self._wanted):
+            self._call_on_loop(self._changed.set)
 
     def _call_on_loop(self, callback: Callable[..., None], *args: Any) -> None:
         with suppress(RuntimeError):  # the loop is closed, so no caller is waiting

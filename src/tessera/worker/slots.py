@@ -31,6 +31,7 @@ from tessera.worker.heartbeat_timer import HeartbeatTimer
 from tessera.worker.held_lease import HeldLease, Link
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.reports import Listener, Log, Report
+from tessera.worker.store_access import task_ready
 
 RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_after`
 LAST_CLAIM_SECONDS: Final = 1.0  # time allowed for a non-waiting claim to finish during shutdown
@@ -192,7 +193,19 @@ class WorkerRun:
             elif response is None or self._settings.claim_once:
                 return
             else:
-                await _wait(slots.changed, response)
+                await self._idle(slots, response)
+
+    async def _idle(self, slots: Slots, seconds: float) -> None:
+        """Pause for at most `seconds` before the next claim. A new task on a local store ends the pause."""
+        if self._may_claim is not None or self._waits:
+            await _wait(slots.changed, seconds)
+            return
+        hint = asyncio.ensure_future(task_ready(self._async_store, self._settings.queues))
+        hint.add_done_callback(lambda done: done.cancelled() or slots.changed.set())
+        try:
+            await _wait(slots.changed, seconds)
+        finally:
+            hint.cancel()
 
     async def _back_off(self, error: TesseraError) -> None:
         self._listener.cannot_claim(error)

@@ -8,6 +8,7 @@ The operations are the same in all cases, except that claims can long-poll only 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, BinaryIO, Final
 
@@ -18,10 +19,15 @@ from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
 from tessera.library import Door, Tessera
 from tessera.queue import waitable
+from tessera.queue.models import Empty
 from tessera.storage.port import LoopWrites
 from tessera.surface import SURFACE
 
 THREADS: Final = 4  # for reads and disk syncs; a store has no more read connections than this
+CLAIMS: Final = frozenset({"claim", "claim_batch"})
+# Commits may keep waking a worker that has nothing to claim. The interval between such wake-ups doubles.
+WAKE_SECONDS_MIN: Final = 0.0005
+WAKE_SECONDS_MAX: Final = 0.25
 
 
 class ThreadedTransport:
@@ -54,6 +60,8 @@ class LoopTransport(ThreadedTransport):
         self._writes = writes
         # The caller is safe to keep, because every transaction checks that its key is still valid.
         self._caller: Caller | None = None if door.has_key else door.caller()
+        self._woken_at = 0.0  # the loop's time when `task_ready` last returned
+        self._wake_seconds = 0.0  # the interval until it may return again
 
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation and return its response once the changes are durable."""
@@ -65,11 +73,42 @@ class LoopTransport(ThreadedTransport):
         run, request = decode_operation(verb, ask)
         if waitable.seconds(request):
             return await super().call(verb, ask, body)
-        return await self._writes.submit(run, self._caller, request)
+        if verb not in CLAIMS:
+            return await self._writes.submit(run, self._caller, request)
+        self._writes.forget_changes()
+        response = await self._writes.submit(run, self._caller, request)
+        if not isinstance(response, Empty):
+            self._wake_seconds = 0
+        return response
+
+    async def task_ready(self, queues: Collection[str]) -> None:
+        """Wait until a task may have become ready in one of the queues since the last claim."""
+        loop = asyncio.get_running_loop()
+        if (seconds := self._woken_at + self._wake_seconds - loop.time()) > 0:
+            await asyncio.sleep(seconds)
+        await self._writes.changed(queues)
+        self._woken_at = loop.time()
+        self._wake_seconds = min(2 * self._wake_seconds or WAKE_SECONDS_MIN, WAKE_SECONDS_MAX)
 
     def as_key(self, secret: str) -> LoopTransport:
         """Return an adapter that authenticates with the given API key."""
         return LoopTransport(self._local.as_key(secret), self._threads, self._writes)
+
+    async def close(self) -> None:
+        """Stop watching for commits, and shut down the thread pool. The store stays open."""
+        self._writes.close()
+        await super().close()
+
+
+async def task_ready(store: AsyncTessera, queues: Collection[str]) -> None:
+    """Wait until a task may have become ready in one of the queues since the last claim through `store`.
+
+    This is only a hint, and some transports never give it. The caller must also claim after a timeout.
+    """
+    if isinstance(store.door, LoopTransport):
+        await store.door.task_ready(queues)
+    else:
+        await asyncio.Event().wait()
 
 
 def async_view(store: Tessera) -> tuple[AsyncTessera, bool]:

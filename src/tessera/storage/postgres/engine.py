@@ -71,7 +71,7 @@ class PostgresEngine(RemoteEngine):
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._database = _opened(url, runtime)
-        super().__init__(_Backend(self._database, answer))
+        super().__init__(_Backend(self._database, answer), notifies=True)
 
 
 class PostgresLoopEngine(RemoteLoopEngine):

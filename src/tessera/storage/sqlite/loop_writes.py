@@ -11,15 +11,22 @@ Why: docs/decisions/sqlite.md#workers-share-the-librarys-writer
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BATCH_OPERATIONS_MAX
 from tessera.storage.jobs import AGAIN, Job, answer, resolve
 from tessera.storage.port import Verb
+
+# Other processes send no notification, but their commits show in shared memory. It is checked less often as
+# the store stays unchanged, so that an idle worker uses almost no CPU.
+CHECK_SECONDS_MIN: Final = 0.001
+CHECK_SECONDS_MAX: Final = 0.05
+CHECK_BACKOFF: Final = 1.01
 
 
 class SharedEngine(Protocol):
@@ -34,6 +41,9 @@ class SharedEngine(Protocol):
     def make_durable(self, jobs: list[Job]) -> None:
         """Wait until the jobs' outcomes are on disk."""
 
+    def version(self) -> object:
+        """Return a value that changes with every commit by any process."""
+
 
 class SqliteLoopWrites:
     """The `LoopWrites` of a `DirectEngine`. Call its methods only from the loop's thread."""
@@ -45,6 +55,7 @@ class SqliteLoopWrites:
         self._queue: list[tuple[Job, asyncio.Future[Any]]] = []
         self._turn_planned = False
         self._is_thread_writing = False  # later operations wait, so that they cannot overtake earlier ones
+        self._version: object = None  # the store's version at the last `forget_changes`
 
     def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
         """Queue an operation and return a future that resolves once its outcome is on disk."""
@@ -54,6 +65,20 @@ class SqliteLoopWrites:
         self._queue.append((job, future))
         self._plan_turn()
         return future
+
+    def forget_changes(self) -> None:
+        """Make `changed` ignore the commits so far."""
+        self._version = self._engine.version()
+
+    async def changed(self, queues: Collection[str]) -> None:
+        """Wait for a commit by any process, whichever queues it changed."""
+        seconds = CHECK_SECONDS_MIN
+        while self._engine.version() == self._version:
+            await asyncio.sleep(seconds)
+            seconds = min(seconds * CHECK_BACKOFF, CHECK_SECONDS_MAX)
+
+    def close(self) -> None:
+        """Do nothing: commits are watched only during `changed`."""
 
     def _plan_turn(self) -> None:
         if self._queue and not (self._turn_planned or self._is_thread_writing):

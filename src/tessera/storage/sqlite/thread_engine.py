@@ -7,6 +7,7 @@ other callers.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tessera.core.errors import TesseraError, Unavailable
@@ -16,6 +17,7 @@ from tessera.storage.forks import USED_BY_PARENT, abandon, forbid_reopen, regist
 from tessera.storage.jobs import AGAIN, Job
 from tessera.storage.port import Answer, LoopWrites, Verb
 from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
+from tessera.storage.sqlite.lasting_locks import wal_position
 from tessera.storage.sqlite.readers import Reader, Readers
 from tessera.storage.sqlite.run_alone import run_alone
 from tessera.storage.sqlite.writer import Writer
@@ -120,6 +122,13 @@ class DirectEngine:
     def make_durable(self, jobs: list[Job]) -> None:
         """Wait until the jobs' outcomes are on disk."""
         self._writer.wal.cover(max(job.number for job in jobs))
+
+    def version(self) -> object:
+        """Return a value that changes with every commit by any process. This needs no system call."""
+        with suppress(ValueError):  # the store is closed
+            position = wal_position(self._writer.locks.header())
+            return position.restarts, position.frames
+        return None
 
     def close(self) -> None:
         """Close the store. A second call does nothing."""
