@@ -47,7 +47,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("products", nargs="*", metavar="PRODUCT", help=f"{', '.join(PRODUCTS)} (default: all)")
     add("--rounds", type=int, default=3, help="default: %(default)s")
-    add("--seconds", type=float, default=1.2, help="of each throughput measurement (default: %(default)s)")
+    add("--seconds", type=float, default=1.0, help="of each throughput measurement (default: %(default)s)")
     add("--concurrency", type=int, choices=CONCURRENCIES, action="append", help="repeatable (default: all)")
     add("--directory", type=Path, default="/var/tmp", help="on the disk to measure (default: %(default)s)")
     arguments = parser.parse_args()

@@ -68,7 +68,7 @@ def measure(plan: Plan, previous: Round | None) -> Round:
         expected = previous.throughput[concurrency] if previous else rate
         rate = result.throughput[concurrency] = _throughput(plan, concurrency, expected, result.warnings)
     with _new_queue(plan) as (queue, _):
-        arrivals = max(2, round(1.5 * plan.seconds / ARRIVAL_GAP_SECONDS))
+        arrivals = max(2, round(2 * plan.seconds / ARRIVAL_GAP_SECONDS))
         result.latencies = _latencies(queue, arrivals, result.warnings)
         result.enqueue_rate = _enqueue_rate(queue.enqueue, 20, plan.seconds / 3)
         if product.has_batch_call:

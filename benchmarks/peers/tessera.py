@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -11,6 +12,7 @@ import tessera
 from benchmarks.peers.product import Handler, PythonProduct, Storage, payload
 from tessera.core.names import VERSION
 
+WARNING = re.compile(r'(^\S+ |"level":")(warning|error|critical)\b')  # in a text or JSON log
 Address = tuple[str, str | None]  # the store and its API key
 
 
@@ -72,7 +74,7 @@ class OverHttp(OnFile):
 
     def server_warnings(self) -> list[str]:
         lines = self._log.read_text().splitlines()
-        return [line for line in lines if any(level in line.lower() for level in ("warning", "error"))]
+        return [line for line in lines if WARNING.search(line)]
 
 
 class OnPostgres(OnFile):

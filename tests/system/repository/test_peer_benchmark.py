@@ -1,0 +1,44 @@
+"""The comparison with other queues runs, verifies every task, and reports medians, ratios and warnings."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from benchmarks.peers.measure import Round, verify
+from benchmarks.peers.report import FILE, markdown
+
+
+def test_command_prints_a_row(tmp_path: Path) -> None:
+    """A run with one product and one concurrency prints those figures and leaves no files behind."""
+    options = ["--rounds=1", "--seconds=0.001", "--concurrency=8", f"--directory={tmp_path}"]
+    command = [sys.executable, "-m", "benchmarks.peers", "tessera-file", *options]
+
+    stdout = subprocess.check_output(command, cwd=Path(__file__).parents[3], text=True)
+
+    assert re.search(
+        r"\| Tessera on a file \|  \| [\d,]+ \|  \|  \|( [\d,]+ \|){2} [\d.]+, [\d.]+ \|", stdout
+    )
+    assert "No warnings were logged." in stdout
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_repeated_task_does_not_hide_a_missing_one() -> None:
+    """The right number of handler calls is not enough."""
+    with pytest.raises(RuntimeError, match="of 3 tasks, 1 did not run and 1 ran again"):
+        verify([(number, 0, 0) for number in (0, 1, 1)], 3)
+
+
+def test_report_has_medians_ratios_and_warnings() -> None:
+    """Rates are medians of the rounds, and warnings are added up."""
+    ours = [Round("1.0", {8: rate}, latencies=[0.002] * 2, warnings=["slow"]) for rate in (100, 3_000, 9_000)]
+
+    report = markdown({FILE: ours, "huey": [Round("2.0", {8: 2_000}, latencies=[0.05] * 2)]})
+
+    assert "| Tessera on a file |  | 3,000 |  |  |  |  | 2.0, 2.0 |" in report
+    assert "| Tessera on a file at 8 | huey at 8 | 1.50 | at least 1 |" in report
+    assert "Warnings from Tessera on a file: 3, such as `slow`" in report
