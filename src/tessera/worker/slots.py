@@ -201,7 +201,7 @@ class WorkerRun:
             await _wait(slots.changed, seconds)
             return
         hint = asyncio.ensure_future(task_ready(self._async_store, self._settings.queues))
-        hint.add_done_callback(lambda done: done.cancelled() or slots.changed.set())
+        hint.add_done_callback(lambda done: None if done.cancelled() else slots.changed.set())
         try:
             await _wait(slots.changed, seconds)
         finally:
