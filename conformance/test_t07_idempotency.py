@@ -277,3 +277,32 @@ def test_repeated_batch_claim_returns_its_live_leases(bench: Bench) -> None:
     assert bench.client.claim_batch(queue, "worker", 3, idempotency_key=key) == leases[1:]
     assert bench.counts(queue) == {"done": 1, "leased": 2, "ready": 2}
     audit(bench)
+
+
+def test_submit_and_claim_is_safe_to_repeat(bench: Bench) -> None:
+    """The claim is declined or sees the submit. A repeat returns the same receipt and the same lease."""
+    queue = bench.queue()
+    bench.enqueue(queue)
+    lease = bench.claim(queue)
+    bench.enqueue(queue)
+    dependent = bench.enqueue(queue, priority=1, depends_on=[lease.task_id])
+    held = {"task_id": lease.task_id, "fencing_token": lease.fencing_token}
+    submits, key = [{**held, "idempotency_key": bench.name("k")}], bench.name("k")
+
+    first = bench.client.submit_and_claim(submits, queue, "worker", 1, idempotency_key=key)
+    leases = bench.client.claim_batch(queue, "worker", 1, idempotency_key=key)
+    again = bench.client.submit_and_claim(submits, queue, "worker", 1, idempotency_key=key)
+
+    assert [each.task_id for each in leases] == [dependent]
+    assert (first.leases, first.retry_after_seconds) in ((leases, 0), ([], 0))
+    (receipt,) = first.results
+    assert not isinstance(receipt, TesseraError)
+    assert (again.results, again.leases) == ([replace(receipt, replayed=True)], leases)
+    assert bench.counts(queue) == {"done": 1, "leased": 1, "ready": 1}
+
+    live = {"task_id": dependent, "fencing_token": leases[0].fencing_token}
+    results = bench.client.heartbeat_batch([held, live])
+    assert [each.code if isinstance(each, TesseraError) else each.task_id for each in results] == [
+        "stale_lease",
+        dependent,
+    ]

@@ -13,6 +13,8 @@ WRITES = (
     "/v1/tasks/heartbeat",
     "/v1/tasks/submit",
     "/v1/tasks/submit-batch",
+    "/v1/leases/submit-and-claim",
+    "/v1/leases/heartbeat-batch",
     "/v1/tasks/split",
     "/v1/tasks/park",
     "/v1/tasks/resume",

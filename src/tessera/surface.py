@@ -162,8 +162,8 @@ _ROWS: tuple[Row, ...] = (
         urgent=True, tool="core",
     ),
     Row(
-        "queue.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended", "/v1/tasks/heartbeat-batch", _HOLDER,
-        "heartbeat-batch", urgent=True,
+        "queue.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended", "/v1/leases/heartbeat-batch",
+        _HOLDER, "heartbeat-batch", urgent=True,
     ),
     Row(
         "queue.read_lease.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}", _HOLDER,
@@ -179,7 +179,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "schedules.claim.submit_and_claim", "SubmitAndClaim", "SubmittedAndClaimed",
-        "/v1/tasks/submit-and-claim", "the key that claimed; for new leases, the permissions of `claim`",
+        "/v1/leases/submit-and-claim", "the key that claimed; for new leases, the permissions of `claim`",
         "submit-batch --claim", header=_IDEMPOTENCY, many="schedules.claim.submits_and_claims",
     ),
     Row(

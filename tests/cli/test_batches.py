@@ -271,3 +271,25 @@ def test_batch_claim_is_idempotent(cli, enqueue) -> None:
 
     assert cli.json(*claim) == cli.json(*claim)
     assert cli.json("counts")["queues"]["q"]["leased"] == 2
+
+
+def test_submit_batch_claims_the_next_tasks(cli, store, enqueue, leased) -> None:
+    """`--claim` prints the new leases below the receipts. The claim's options require it."""
+    ready, given = enqueue(), lines({"task_id": leased[0], "fencing_token": 1})
+    assert cli("submit-batch", "-", "--limit", "2", input=given, code=2)
+    assert cli("submit-batch", "-", "--claim", "q", input=given, code=2)
+
+    text = cli("submit-batch", "-", "--claim", "q", "--worker", "w2", "--kind", "k", input=given).stdout
+
+    assert text.index(leased[0]) < text.index(ready)
+    assert (store.task(leased[0]).state, store.task(ready).worker) == ("done", "w2")
+
+
+def test_heartbeat_batch_reports_each_heartbeat(cli, leased) -> None:
+    """One rejected heartbeat gives exit code 1."""
+    given = lines({"task_id": leased[0], "fencing_token": 1}, {"task_id": leased[1], "fencing_token": 2})
+
+    *_, first, second = cli("heartbeat-batch", "-", input=given, code=1).stdout.splitlines()
+
+    assert first.split()[:2] == [leased[0], "extended"]
+    assert second.split()[:2] == [leased[1], "refused"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 import msgspec
 import pytest
@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from tessera.cli.main import main
 from tessera.files.models import Content
 from tessera.lite.models import ClaimAnswer, Claimed
-from tessera.queue.models import Receipt, Submitted
+from tessera.queue.models import Extended, Lease, Receipt, Submitted, SubmittedAndClaimed
 from tessera.surface import SURFACE
 
 SHA256 = "9834876dcfb05cb167a5c24953eba58c4ac89b1adf57f28f2f9d09af107ee8f0"  # of b"aaa"
@@ -34,6 +34,7 @@ SCRIPT: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("claim", ("claim", "q", "--worker", "w")),
     ("claim_batch", ("claim", "q", "--worker", "w", "--limit", "3")),
     ("heartbeat", ("heartbeat", "a", "1")),
+    ("heartbeat_batch", ("heartbeat-batch", "heartbeats.json")),
     ("set_instructions", ("instructions", "set", "q", "Read first.")),
     ("instructions", ("instructions", "show", "q")),
     ("note", ("notes", "add", "It is b.py.", "--task", "a")),
@@ -49,6 +50,7 @@ SCRIPT: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("backlog", ("queues", "backlog", "q")),
     ("submit", ("submit", "a", "1", '{"ok": [null]}')),
     ("submit_batch", ("submit-batch", "submits.json")),
+    ("submit_and_claim", ("submit-batch", "submits.json", "--claim", "q", "--worker", "w")),
     ("release", ("release", "c", "1")),
     ("claim", ("claim", "q", "--worker", "w")),
     ("split", ("split", "c", "2", '[{"brief": {}, "task_id": "child"}]')),
@@ -139,6 +141,7 @@ FILES = {
     "tasks.jsonl": '{"queue": "q", "kind": "k", "brief": {}, "task_id": "b"}\n'
     '{"queue": "q", "kind": "k", "brief": {}, "task_id": "c"}\n',
     "submits.json": '[{"task_id": "b", "fencing_token": 1, "ok": false, "error": "e"}]',
+    "heartbeats.json": '[{"task_id": "a", "fencing_token": 1}]',
     "writes.json": '[{"store": "s", "key": "other", "value": 1}]',
 }
 # Operations tested elsewhere: those that stream rows, and those that need an id that this script lacks.
@@ -155,7 +158,14 @@ TESTED_ELSEWHERE = {
     "answer",
 }
 # Responses that can be one of several models, distinguished by their fields.
-RESPONSE_MODELS: dict[Any, list[Any]] = {Claimed: [ClaimAnswer], Submitted: [dict[str, list[Receipt]]]}
+RESPONSE_MODELS: dict[Any, list[Any]] = {
+    Claimed: [ClaimAnswer],
+    Submitted: [dict[str, list[Receipt]]],
+    SubmittedAndClaimed: [
+        TypedDict("Both", {"results": list[Receipt], "leases": list[Lease], "retry_after_seconds": int})
+    ],
+    Extended: [dict[str, list[Lease]]],
+}
 Outputs = list[tuple[str, str]]
 
 

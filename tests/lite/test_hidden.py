@@ -9,6 +9,7 @@ import pytest
 
 from tessera.core.errors import TesseraError
 from tessera.library import Tessera
+from tessera.library.receipts_and_leases import ReceiptsAndLeases
 from tessera.testing import World
 from tests.lite.workspace_helpers import (
     ROLE,
@@ -41,6 +42,10 @@ CALLS: dict[str, Call] = {
     "submit": lambda key, queue, task: key.submit(task, 1, None, "once"),
     "submit_batch": lambda key, queue, task: key.submit_batch(
         [{"task_id": task, "fencing_token": 1, "idempotency_key": "once"}]
+    ),
+    "heartbeat_batch": lambda key, queue, task: key.heartbeat_batch([{"task_id": task, "fencing_token": 1}]),
+    "submit_and_claim": lambda key, queue, task: key.submit_and_claim(
+        [{"task_id": task, "fencing_token": 1, "idempotency_key": "once"}], queue, "w", 1
     ),
     "split": lambda key, queue, task: key.split(task, 1, [{"brief": {}}]),
     "park": lambda key, queue, task: key.park(task, 1, "why"),
@@ -77,6 +82,8 @@ def response_text(call: Call, key: Tessera, queue: str, task: str) -> str:
         answer: Any = call(key, queue, task)
     except TesseraError as rejection:
         answer = rejection.problem()
+    if isinstance(answer, ReceiptsAndLeases):
+        answer = [*answer.results, answer.leases, answer.retry_after_seconds]
     if isinstance(answer, list):
         answer = [item.problem() if isinstance(item, TesseraError) else item for item in answer]
     return repr(answer).replace(queue, "QUEUE").replace(task, "TASK")

@@ -9,6 +9,7 @@ from tests.service.operation_data import REQUEST_FIELDS, ROWS, OperationData, ca
 from tests.service.running import RunningService
 
 WITHOUT_KEY = {"health"}
+PER_ENTRY = {"submit_batch", "submit_and_claim", "heartbeat_batch"}  # each entry has its own error
 ADMIN = {name for name, row in ROWS.items() if row.needs == "admin"}
 ANY_KEY = {name for name, row in ROWS.items() if row.needs.startswith("any key")}
 STORE = {name for name, row in ROWS.items() if row.needs == "key with store scope"}
@@ -85,14 +86,14 @@ def test_another_queues_key_is_forbidden(service: RunningService, name: str) -> 
 
     reply = call_operation(data, ROWS[name], other)
 
-    if name == "submit_batch":
+    if name in PER_ENTRY:
         (result,) = reply.json["results"]
         assert (result["status"], result["code"]) == (403, "forbidden")
         return
     assert (reply.status, reply.code) == (403, "forbidden")
 
 
-@pytest.mark.parametrize("name", sorted(HOLDER - {"submit_batch"}))
+@pytest.mark.parametrize("name", sorted(HOLDER - PER_ENTRY))
 def test_a_key_that_does_not_hold_the_lease_is_denied(service: RunningService, name: str) -> None:
     """A key that covers the queue but did not claim the lease gets `scope_denied`."""
     data = OperationData(service)

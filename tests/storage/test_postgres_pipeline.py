@@ -8,6 +8,7 @@ import pytest
 import tessera
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime, real_runtime
+from tessera.queue.models import Lease
 from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace, Transaction
 from tessera.storage.postgres.array_parameters import arrays_of
@@ -43,6 +44,36 @@ def test_reads_are_prefetched_with_begin(
         store.submit(lease.task_id, lease.fencing_token, {}, f"key-{lease.task_id}")
         if after_the_first:
             assert len(trips) == 2
+
+
+def test_a_chained_claim_adds_no_round_trip(store: tessera.Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`submit_and_claim` takes two round trips. It sees its dependents, but not a lock that it frees."""
+    trips: list[str] = []
+    flush = Pipeline.flush
+    monkeypatch.setattr(Pipeline, "flush", lambda self: (trips.append(""), flush(self)))
+
+    def chain(leases: list[Lease]) -> list[Lease]:
+        trips.clear()
+        submits = [
+            dict(task_id=each.task_id, fencing_token=1, idempotency_key=each.task_id) for each in leases
+        ]
+        both = store.submit_and_claim(submits, ["q"], "w", 4, idempotency_key=leases[0].task_id)
+        assert {receipt.state for receipt in both.results} == {"done"}
+        assert both.retry_after_seconds == 0
+        return both.leases
+
+    store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}}] * 12)
+    leases = chain(chain(store.claim_batch("q", "w", 4)))
+    assert (len(leases), len(trips)) == (4, 2)
+    trips.clear()
+    store.heartbeat_batch({"task_id": lease.task_id, "fencing_token": 1} for lease in leases)
+    assert len(trips) == 3
+    dependent = store.enqueue(queue="q", kind="k", brief={}, depends_on=[leases[0].task_id])
+    leases = chain(leases)
+    assert [lease.task_id for lease in leases] == [dependent]
+    store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}, "alone": ["port"]}] * 2)
+    assert chain(chain(leases)) == []
+    assert store.claim("q", "w") is not None
 
 
 @pytest.mark.parametrize("sent_ahead", [False, True])

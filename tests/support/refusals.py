@@ -36,6 +36,8 @@ REFUSALS: dict[str, set[str]] = {
     "heartbeat": _LEASE,
     "submit": _LEASE | {"idempotency_conflict"},
     "submit_batch": {"invalid_request"},  # errors of single items are returned, not raised
+    "submit_and_claim": {"invalid_request"},
+    "heartbeat_batch": {"invalid_request"},
     "split": _LEASE,
     "park": _LEASE,
     "release": _LEASE,

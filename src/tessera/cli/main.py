@@ -64,6 +64,7 @@ COMMANDS: Final[Headings] = {
         "work": ("workers.work", "Run a command or an agent for each task."),
         "claim": ("leases.commands", "Lease the next task from one or more queues."),
         "heartbeat": ("leases.commands", "Extend a lease and report progress."),
+        "heartbeat-batch": ("tasks.batches", "Extend many leases."),
         "read-lease": ("leases.commands", "Read a leased task's input in pages."),
         "submit": ("leases.commands", "Submit a task's result."),
         "submit-batch": ("tasks.batches", "Submit the results of many tasks."),

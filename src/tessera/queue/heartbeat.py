@@ -13,7 +13,8 @@ from tessera.core.limits import CHECKPOINT_BYTES_MAX, PROGRESS_BYTES_MAX
 from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
-from tessera.queue import cancelled_jobs, event_log, handover, leases, tasks, transitions
+from tessera.queue import briefs, cancelled_jobs, event_log, handover, leases, tasks, transitions
+from tessera.queue.briefs import Brief
 from tessera.queue.models import Extended, Heartbeat, HeartbeatBatch, Lease
 from tessera.queue.rows import ProgressRow, QueueRow, TaskRow
 from tessera.storage.port import Overdue, OverdueStep, Transaction
@@ -40,7 +41,8 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartb
     token and a full duration. The old token is then rejected, and no failure is counted. If the response to a
     renewal is lost, repeating the request with the old token returns the new lease.
     """
-    planned = _plan(tx, caller, request)
+    task = tx.one("task_named", task_id=request.task_id)
+    planned = _plan(tx, caller, request, task, {})
     runtime.reach("heartbeat.read")
 
     lease = _write(tx, caller, planned)
@@ -53,9 +55,12 @@ def heartbeat_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     outcomes: list[_Planned | TesseraError] = []
     lapsed: list[OverdueStep] = []
     accepted: set[str] = set()
+    found = tasks.tasks_by_id(tx, [entry.task_id for entry in request.heartbeats])
+    leased = [task for task in found.values() if task.state == LEASED]
+    intact = briefs.each_intact(tx, leased) if leased else {}
     for entry in request.heartbeats:
         try:
-            planned = _plan(tx, caller, entry)
+            planned = _plan(tx, caller, entry, found.get(entry.task_id), intact)
         except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
             lapsed.append(overdue.settle)
         except TesseraError as error:
@@ -72,18 +77,21 @@ def heartbeat_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     return Extended(results=with_problems(results))
 
 
-def _plan(tx: Transaction, caller: Caller, request: Heartbeat) -> _Planned:
+def _plan(
+    tx: Transaction, caller: Caller, request: Heartbeat, row: TaskRow | None, intact: dict[int, Brief]
+) -> _Planned:
+    """Validate a heartbeat. `row` is its task, if that exists. `intact` has briefs that were read ahead."""
     text_sizes.check_text_size(request.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
     if request.checkpoint != NULL:
         checkpoint = canonical(request.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
-    is_replay = request.renew and _was_renewed(tx, request)
-    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token + is_replay)
+    is_replay = request.renew and _was_renewed(tx, request, row)
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token + is_replay, row)
     renews = request.renew and not is_replay
     if renews and task.requirement is not None:
         raise Forbidden("a lease in a workspace cannot be renewed: request a longer one when claiming")
     after = transitions.renewed(task, queue, tx.now) if renews else transitions.extended(task, queue, tx.now)
-    contents = leases.heartbeat_contents(tx, task)
+    contents = leases.heartbeat_contents(tx, task, intact.get(task.serial))
     progress = None
     if renews or checkpoint is not None or request.progress is not None or request.fraction is not None:
         progress = handover.updated_progress(tx, task, request.progress, request.fraction, checkpoint)
@@ -112,9 +120,8 @@ def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:
     event_log.note(tx, "heartbeat", after, caller.key_id)
 
 
-def _was_renewed(tx: Transaction, request: Heartbeat) -> bool:
+def _was_renewed(tx: Transaction, request: Heartbeat, task: TaskRow | None) -> bool:
     """Return True if the request's lease was already renewed, and the renewed lease is still current."""
-    task: TaskRow | None = tx.one("task_named", task_id=request.task_id)
     if task is None or task.state != LEASED or task.fencing_token != request.fencing_token + 1:
         return False
     before = tx.one("lease_renewed_from", serial=task.serial)

@@ -33,12 +33,17 @@ class Contents(Struct, frozen=True):
     handover: Handover | UnsetType = UNSET
 
 
-def held(tx: Transaction, caller: Caller, task_id: str, fencing_token: int) -> tuple[TaskRow, QueueRow]:
+def held(
+    tx: Transaction, caller: Caller, task_id: str, fencing_token: int, row: TaskRow | None = None
+) -> tuple[TaskRow, QueueRow]:
     """Return a task and its queue, or raise an error unless the caller holds the task's live lease.
 
     The specification fixes the order of checks: existence, access to the queue and kind, then the lease.
+    Pass the task's `row` if it was read already.
     """
-    task = tasks.get_task(tx, caller, task_id, reject_removed=removed_tasks.reject_stale_lease)
+    task = row
+    if task is None or not tasks.is_visible(tx, caller, task):
+        task = tasks.get_task(tx, caller, task_id, reject_removed=removed_tasks.reject_stale_lease)
     queue = tasks.queue_of(tx, task)
     grants.require_task_access(caller, queue.name, task.kind)
     require_live(tx, caller, task, fencing_token)
@@ -91,9 +96,9 @@ def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
     )
 
 
-def heartbeat_contents(tx: Transaction, task: TaskRow) -> Contents:
+def heartbeat_contents(tx: Transaction, task: TaskRow, brief: Brief | None = None) -> Contents:
     """Return the contents for a heartbeat response: only the brief and the parent's id."""
-    return Contents(briefs.for_holder(tx, task), tasks.id_of(tx, task.parent))
+    return Contents(brief or briefs.for_holder(tx, task), tasks.id_of(tx, task.parent))
 
 
 def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:

@@ -16,8 +16,18 @@ from tessera.core.errors import TesseraError
 from tessera.core.names import EFFECT_RANK
 from tessera.limits.rows import GroupedRow
 from tessera.queue import removed_tasks, similar_claims
-from tessera.queue.models import Claim, ClaimBatch, Submit, SubmitBatch, TaskBatch, TaskSpec
+from tessera.queue.models import (
+    Claim,
+    ClaimBatch,
+    HeartbeatBatch,
+    Submit,
+    SubmitAndClaim,
+    SubmitBatch,
+    TaskBatch,
+    TaskSpec,
+)
 from tessera.queue.rows import BriefRow, QueueRow, ReadyRow
+from tessera.queue.submit_and_claim import BehindWaitingClaims, without_claim
 from tessera.storage.hints import Calls, ColumnOf, Hints, Planner, Read
 
 # By operation, the statements that it runs for its task and the task columns that are their parameters.
@@ -42,8 +52,12 @@ _TASK_READS: Final[Mapping[str, Sequence[tuple[str, str]]]] = {
 
 def _postgres_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
     _, request = calls[0]
-    if isinstance(request, Submit | SubmitBatch):
+    if isinstance(request, Submit | SubmitBatch | SubmitAndClaim):
         yield from _submit_reads(planner, calls)
+        if claims := _chained_claims(calls):
+            yield from _postgres_claim_reads(planner, claims)
+    elif isinstance(request, HeartbeatBatch):
+        yield _tasks_read([entry.task_id for entry in request.heartbeats])
     elif isinstance(request, Claim):
         yield from _postgres_claim_reads(planner, calls)
     elif isinstance(getattr(request, "task_id", None), str):
@@ -52,7 +66,7 @@ def _postgres_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[
 
 def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
     _, first = calls[0]
-    if isinstance(first, Submit | SubmitBatch):
+    if isinstance(first, Submit | SubmitBatch | SubmitAndClaim):
         tasks, *key_reads = _submit_reads(planner, calls)
         yield from (*key_reads, tasks, Read("queue_numbered", (ColumnOf(tasks, "queue"),)))
         if key_reads:
@@ -60,6 +74,11 @@ def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
         if tasks.name == "task_named":
             waiters = Read("awaiting", (ColumnOf(tasks, "serial", as_list=True),))
             yield from (waiters, Read("task_numbered", (ColumnOf(waiters, "serial"),)))
+        if claims := _chained_claims(calls):
+            yield from _d1_claim_reads(planner, claims)
+    elif isinstance(first, HeartbeatBatch):
+        tasks = _tasks_read([entry.task_id for entry in first.heartbeats])
+        yield from (tasks, Read("queue_numbered", (ColumnOf(tasks, "queue"),)))
     elif isinstance(first, Claim):
         yield from _d1_claim_reads(planner, calls)
     else:
@@ -100,16 +119,29 @@ def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
         submit for _, request in calls for submit in getattr(request, "submits", [request])
     ]
     keys = [submit.idempotency_key for submit in submits if submit.idempotency_key is not None]
-    if len(submits) == 1:
-        yield Read("task_named", (submits[0].task_id,))
-    else:
-        yield Read("each_task_named", (json_text([submit.task_id for submit in submits]),))
+    yield _tasks_read([submit.task_id for submit in submits])
     if len(keys) == 1:
         yield Read("result_keyed", (keys[0],))
     elif keys:
         yield Read("results_keyed", (json_text(keys),))
     if keys and (begun := planner.recall("removal_has_begun")) is not None and begun.value:
         yield Read("removed_tasks_keyed", (removed_tasks.key_lookups(keys),))
+
+
+def _tasks_read(task_ids: list[str]) -> Read:
+    """Return the query that `tasks.tasks_by_id` runs."""
+    if len(task_ids) == 1:
+        return Read("task_named", (task_ids[0],))
+    return Read("each_task_named", (json_text(task_ids),))
+
+
+def _chained_claims(calls: Calls) -> Calls:
+    """Return the claims in `submit_and_claim` requests that may lease tasks."""
+    return [
+        (caller, similar_claims.claim_of(request))
+        for caller, request in calls
+        if isinstance(request, SubmitAndClaim) and request.limit
+    ]
 
 
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
@@ -131,14 +163,23 @@ def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
     return kinds, effects, sum(map(similar_claims.limit, similar))
 
 
+def _queue_names(request: Claim) -> list[str]:
+    return [name for name in dict.fromkeys((request.queue, *(request.queues or ()))) if name is not None]
+
+
 def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
     """Yield the queries that prefetch a claim's candidate tasks.
 
-    Yield nothing unless the queue's row is already cached.
+    Yield nothing unless the first claim names one queue, and that queue's row is already cached.
     """
-    queue: QueueRow | None = planner.recall("queue_named", name=calls[0][1].queue)
+    names = _queue_names(calls[0][1])
+    queue: QueueRow | None = planner.recall("queue_named", name=names[0]) if len(names) == 1 else None
     if queue is None:
         return
+    numbers = json_text([queue.queue])
+    for caller, request in calls:
+        if (key := request.idempotency_key) is not None and _queue_names(request) == names:
+            yield planner.read("tasks_claimed_under", claim_key=key, key_id=caller.key_id, queues=numbers)
     yield Read("earliest_due", (queue.queue,))
     if queue.paused or (claim_filter := _claim_filter(calls)) is None:
         return
@@ -160,7 +201,7 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
     """
     queues: dict[str, QueueRow] = {}
     for caller, request in calls:
-        names = [name for name in dict.fromkeys((request.queue, *(request.queues or ()))) if name is not None]
+        names = _queue_names(request)
         for name in names:
             yield Read("queue_named", (name,))
             if (row := planner.recall("queue_named", name=name)) is not None:
@@ -209,10 +250,16 @@ def _halved(claim: ClaimBatch) -> ClaimBatch | None:
     return replace(claim, limit=claim.limit // 2) if claim.limit > 1 else None
 
 
+def _only_submits(request: SubmitAndClaim) -> SubmitAndClaim | None:
+    return without_claim(request) if request.limit else None
+
+
+_CHAINED: Final = (SubmitAndClaim, BehindWaitingClaims)
 POSTGRES = Hints(prefetch=(_postgres_reads,), implied_reads={ReadyRow: _briefs, GroupedRow: _briefs})
 D1 = Hints(
     prefetch=(_d1_reads,),
     implied_reads={ReadyRow: _briefs},
     followed_by={"expired_in_queue": ("lapsed_in_queue", "due_in_queue")},
-    shrink={ClaimBatch: _halved},
+    shrink={ClaimBatch: _halved, **dict.fromkeys(_CHAINED, _only_submits)},
+    after_conflict=dict.fromkeys(_CHAINED, without_claim),  # a contested claim must not fail the submits
 )

@@ -8,13 +8,16 @@ Why: docs/decisions/leases-and-claims.md#a-submit-can-carry-the-next-claim
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import islice
 from typing import Any
+
+from msgspec import structs
 
 from tessera.access.grants import Caller
 from tessera.core.batch_outcomes import result_or_error, with_problems
 from tessera.core.runtime import Runtime
-from tessera.queue import claim, similar_claims, submit, tasks
+from tessera.queue import claim, similar_claims, submit
 from tessera.queue.claim import ScheduleHooks
 from tessera.queue.models import ClaimBatch, Empty, Leases, SubmitAndClaim, SubmittedAndClaimed
 from tessera.queue.submit import SubmitGroup
@@ -23,24 +26,34 @@ from tessera.storage.port import Overdue, Transaction
 Claims = list[tuple[Caller, ClaimBatch]]
 
 
+class BehindWaitingClaims(SubmitAndClaim, frozen=True):
+    """A request whose claim must leave the tasks and slots that its submits free to long-polling claims."""
+
+
+def without_claim(request: SubmitAndClaim) -> SubmitAndClaim:
+    """Return a request that leases no new task. A repeat still gets the leases of the original request."""
+    return structs.replace(request, limit=0)
+
+
 def submit_and_lease(
     tx: Transaction,
     runtime: Runtime,
     requests: Sequence[tuple[Caller, SubmitAndClaim]],
     schedules: ScheduleHooks,
 ) -> list[SubmittedAndClaimed]:
-    """Process the submits of all requests, and then their claims.
-
-    The service and the D1 engine may reduce a request's `limit` to 0. Its claim then leases no new task.
-    """
+    """Process the submits of all requests, and then their claims."""
     submits = submit.plan(
         tx, runtime, [(caller, entry) for caller, request in requests for entry in request.submits]
     )
     claims = [(caller, similar_claims.claim_of(request)) for caller, request in requests]
-    if _affects(tx, submits, claims):
+    numbers = {planned.before.queue for planned in submits.ended}
+    limited = [number for number in numbers if tx.one("queue_numbered", queue=number).limited]
+    if limited or _changes_candidates(submits, claims):
         submits.write(tx, runtime)
-        claimed: list[Any] = [None] * len(claims)
-    else:
+        for number in limited:
+            tx.ready(number)  # a waiting claim may get one of the freed slots
+        claimed = _lease_afterwards(tx, runtime, requests, schedules, submits)
+    else:  # all reads come first, which saves a round trip on a remote database
         claimed = _lease(tx, runtime, claims, schedules, submits)
     results = iter(with_problems(submits.outcomes))
     return [
@@ -49,15 +62,31 @@ def submit_and_lease(
     ]
 
 
-def _affects(tx: Transaction, submits: SubmitGroup, claims: Claims) -> bool:
-    """Return True if writing the submits may change what the claims receive."""
+def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
+    """Return True if the submits may make a task ready, or end a lease that one of the claims repeats."""
     keys = {request.idempotency_key for _, request in claims} - {None}
     return bool(submits.waiters) or any(
-        planned.failure is not None  # the task may be ready again at once
-        or planned.before.claim_key in keys
-        or tasks.queue_of(tx, planned.before).limited
-        for planned in submits.ended
+        planned.failure is not None or planned.before.claim_key in keys for planned in submits.ended
     )
+
+
+def _lease_afterwards(
+    tx: Transaction,
+    runtime: Runtime,
+    requests: Sequence[tuple[Caller, SubmitAndClaim]],
+    schedules: ScheduleHooks,
+    written: SubmitGroup,
+) -> list[Any]:
+    """Run the claims on top of the written submits if the engine can, and return each claim's outcome."""
+    claims = [
+        (caller, similar_claims.claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))
+        for caller, each in requests
+    ]
+    changed = [*(planned.before for planned in written.ended), *(waiter.task for waiter in written.waiters)]
+    # Changing a task that uses resources locks their rows, which a claim must lock last.
+    exclusive = any(task.uses is not None for task in changed)
+    claimed = tx.follow_up(partial(_lease, tx, runtime, claims, schedules), exclusive=exclusive)
+    return claimed or [None] * len(claims)
 
 
 def _lease(
@@ -67,7 +96,7 @@ def _lease(
     schedules: ScheduleHooks,
     unwritten: SubmitGroup | None = None,
 ) -> list[Any]:
-    """Decide the claims, write the `unwritten` submits and the new leases, and return each claim's outcome."""
+    """Decide the claims, write the `unwritten` submits and the new leases, and return the outcomes."""
     wanted = [(caller, request) for caller, request in claims if request.limit]
     try:
         planned = claim.plan(tx, runtime, wanted, schedules) if wanted else None

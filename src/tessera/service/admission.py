@@ -103,6 +103,18 @@ class AdmissionQueue:
                 "this API key has exceeded its rate limit for claims", retry_after_seconds=seconds
             )
 
+    def try_acquire(self, key_id: str | None, claims: int) -> Permit | None:
+        """Return a permit if the claims can run at once and the key's rate limit allows it, otherwise None.
+
+        Only a request that gets a permit counts against the rate limit.
+        """
+        now_us = self._now_us()
+        if self._stopping or self.queued or self.running >= self._limit.limit(now_us):
+            return None
+        if self._quota is not None and self._quota.take(key_id or "", now_us) is not None:
+            return None
+        return self._begin(claims, now_us)
+
     async def acquire(self, key_id: str | None, claims: int, *, parked: bool = False) -> Permit:
         """Wait for admission and return the permit. This is the awaitable form of `request_permit`."""
         future: asyncio.Future[Permit] = asyncio.get_running_loop().create_future()

@@ -18,10 +18,11 @@ from typing import Any, Final
 from tessera.core.errors import TesseraError
 from tessera.core.models import Model
 from tessera.core.runtime import Runtime
-from tessera.queue.models import Claim, ClaimBatch, Empty
+from tessera.queue.models import Claim, ClaimBatch, Empty, SubmitAndClaim
 from tessera.queue.task_traces import of_tasks
 from tessera.service import responses, tracing
 from tessera.service.admission import Permit
+from tessera.service.chained_claims import Chained
 from tessera.service.edge_secret import Edge
 from tessera.service.key_cache import KeyCache, bearer_token
 from tessera.service.metrics import GONE, Metrics
@@ -106,7 +107,7 @@ def _is_one_transaction(target: Target) -> bool:
 class FastRequest(Request):
     """A request being served on the fast path."""
 
-    __slots__ = ("_fast_path", "_permit", "params", "target")
+    __slots__ = ("_chained", "_fast_path", "_permit", "params", "target")
 
     params: Model
     writer: FastResponseWriter
@@ -129,6 +130,8 @@ class FastRequest(Request):
         except TesseraError:
             return False
         self.params = of_tasks(params, tracing.traceparent_of(headers))
+        if isinstance(params, SubmitAndClaim):
+            return not self._fast_path.polling.chained.is_busy
         return not (isinstance(params, Claim) and params.wait_seconds)
 
     def start(self, writer: FastResponseWriter) -> None:
@@ -138,6 +141,8 @@ class FastRequest(Request):
         fast_path.tracker.begin(self)
         if isinstance(self.params, Claim):
             self._request_admission(self.params)
+        elif isinstance(self.params, SubmitAndClaim):
+            self._start_chained(self.params)
         else:
             fast_path.call(self._on_result, self.target.run, self.caller, self.params)
 
@@ -145,6 +150,20 @@ class FastRequest(Request):
         fast_path = self._fast_path
         fast_path.metrics.record_latency(self.target.name, fast_path.elapsed_us() - self.started_us)
         self._reply(outcome)
+
+    def _start_chained(self, params: SubmitAndClaim) -> None:
+        assert self.caller is not None
+        fast_path = self._fast_path
+        self._chained: Chained = fast_path.polling.chained.begin(
+            self.caller, params, disconnected=self.writer.is_closing()
+        )
+        fast_path.call(self._on_chained_result, self.target.run, self.caller, self._chained.params)
+
+    def _on_chained_result(self, outcome: Any) -> None:
+        fast_path = self._fast_path
+        fast_path.polling.chained.end(self._chained, outcome)
+        fast_path.metrics.record_latency(self.target.name, fast_path.elapsed_us() - self.started_us)
+        fast_path.call_soon(self._deliver_claim, outcome)  # lets the event loop notice a disconnect first
 
     def _request_admission(self, params: Claim) -> None:
         assert self.caller is not None
@@ -180,7 +199,7 @@ class FastRequest(Request):
     def _deliver_claim(self, outcome: Any) -> None:
         if self.writer.is_closing():
             assert self.caller is not None
-            assert isinstance(self.params, Claim)
+            assert isinstance(self.params, Claim | SubmitAndClaim)
             self._fast_path.polling.release_unseen(self.caller, self.params, outcome)
             self._record_disconnect()
         else:

@@ -21,7 +21,7 @@ from tessera.core.limits import LAST_SPANS_SECONDS
 from tessera.core.models import Model
 from tessera.core.names import VERSION
 from tessera.core.trace_context import of_span
-from tessera.queue.models import Lease, Leases
+from tessera.queue.models import Lease, Leases, SubmittedAndClaimed
 
 _W3C: Final = TraceContextTextMapPropagator()
 _FAILED: Final = ("internal", "unavailable")  # outcomes that count as server errors
@@ -55,9 +55,9 @@ class Spans:
 
         The list is empty if `result` contains no leases.
         """
-        leases = (
-            result.leases if isinstance(result, Leases) else [result] if isinstance(result, Lease) else []
-        )
+        leases = [result] if isinstance(result, Lease) else []
+        if isinstance(result, Leases | SubmittedAndClaimed):
+            leases = result.leases
         return [lease.traceparent for lease in leases if lease.traceparent is not None]
 
     def about(self, params: Model, result: Any, task_traces: list[str]) -> None:

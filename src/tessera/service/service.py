@@ -24,7 +24,7 @@ from tessera.core.settings import Settings
 from tessera.lite.local_log import LOCAL
 from tessera.lite.ordered_log import OrderedLog
 from tessera.queue import waitable
-from tessera.queue.models import Claim, ListEvents
+from tessera.queue.models import Claim, ListEvents, SubmitAndClaim
 from tessera.queue.task_traces import of_tasks
 from tessera.service import responses, tracing
 from tessera.service.blob_routes import BlobRoutes
@@ -272,6 +272,9 @@ class Service:
                 return await run_steps_async(target.row.verb(params, self._ordered_log), self._engine, caller)
             if target.row.reads:
                 return await self._polling.read(target, caller, params, receive)
+            if isinstance(params, SubmitAndClaim):
+                async with self._batches:
+                    return await self._polling.submit_and_claim(target, caller, params, is_disconnected)
             if isinstance(params, BATCHES):
                 async with self._batches:
                     return await self._engine.submit(target.run, caller, params)

@@ -29,9 +29,20 @@ from tessera.core.store_urls import is_d1
 from tessera.lite.models import ClaimNext, ClaimTask, Rejected
 from tessera.lite.ordered_log import OrderedLog
 from tessera.queue import waitable
-from tessera.queue.models import AskTask, Claim, ClaimBatch, Empty, Lease, Leases, Release
+from tessera.queue.models import (
+    AskTask,
+    Claim,
+    ClaimBatch,
+    Empty,
+    Lease,
+    Leases,
+    Release,
+    SubmitAndClaim,
+    SubmittedAndClaimed,
+)
 from tessera.records.models import PollFeed
 from tessera.service.admission import AdmissionQueue
+from tessera.service.chained_claims import ChainedClaims
 from tessera.service.metrics import Metrics
 from tessera.service.notifier import FEEDS, Notifier, task_channel, until_changed
 from tessera.service.request_parsing import ClientDisconnected, Receive
@@ -68,6 +79,7 @@ class LongPolling:
             settings.claim_deadline_seconds,
             settings.claims_per_minute,
         )
+        self.chained = ChainedClaims(self.admission, self.has_waiters)
         self._lite = asyncio.Semaphore(CONCURRENT_LITE_CLAIMS)
         self._seconds_max = settings.claim_deadline_seconds
         # On D1 every poll is a billed request.
@@ -107,6 +119,20 @@ class LongPolling:
                 return result
             async with self.admission.waiting():
                 result = await until_disconnect(waiters.wait(caller, params, notifications_before), receive)
+        if is_disconnected():
+            self.release_unseen(caller, params, result)
+            raise ClientDisconnected
+        return result
+
+    async def submit_and_claim(
+        self, target: Target, caller: Caller, params: SubmitAndClaim, is_disconnected: Callable[[], bool]
+    ) -> Any:
+        """Run a request's submits, and also its claim if the service has capacity for it now."""
+        chained, result = self.chained.begin(caller, params, disconnected=is_disconnected()), None
+        try:
+            result = await self._engine.submit(target.run, caller, chained.params)
+        finally:
+            self.chained.end(chained, result)
         if is_disconnected():
             self.release_unseen(caller, params, result)
             raise ClientDisconnected
@@ -184,6 +210,10 @@ class LongPolling:
                 else:
                     await until_changed(changed, left)
 
+    def has_waiters(self, queue: str) -> bool:
+        """Return True if a claim is long polling on the queue."""
+        return any(waiters.has_waiters(queue) for waiters in self._waiters_by_operation.values())
+
     def _waiters_for(self, target: Target) -> WaitingClaims:
         name = target.row.name
         if name not in self._waiters_by_operation:
@@ -194,14 +224,14 @@ class LongPolling:
             )
         return self._waiters_by_operation[name]
 
-    def release_unseen(self, caller: Caller, params: Claim, result: Any) -> None:
+    def release_unseen(self, caller: Caller, params: Claim | SubmitAndClaim, result: Any) -> None:
         """Release the leases of a claim whose client disconnected before receiving them.
 
         Leases claimed with an idempotency key are kept, because a retry will return them.
         """
-        if params.idempotency_key is not None or not isinstance(result, Lease | Leases):
+        if params.idempotency_key is not None or not isinstance(result, Lease | Leases | SubmittedAndClaimed):
             return
-        for lease in result.leases if isinstance(result, Leases) else [result]:
+        for lease in [result] if isinstance(result, Lease) else result.leases:
             release = Release(task_id=lease.task_id, fencing_token=lease.fencing_token)
             releasing = asyncio.ensure_future(self._engine.submit(self._release, caller, release))
             self._releases.add(releasing)

@@ -65,6 +65,10 @@ class WaitingClaims:
         """
         return self._broadcasts + sum(self._notifications[queue] for queue in _queues(params))
 
+    def has_waiters(self, queue: str) -> bool:
+        """Return True if a claim is waiting for a task from the queue."""
+        return bool(self._by_queue.get(queue))
+
     async def wait(self, caller: Caller, params: Claim, mark: int) -> Any:
         """Wait for a lease, or return an empty result after `params.wait_seconds`.
 

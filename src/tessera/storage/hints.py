@@ -95,6 +95,9 @@ class Hints(Struct, frozen=True):
     followed_by: Mapping[str, tuple[str, ...]] = {}
     # D1: by request type, a function that returns a request for less data, or None if there is none.
     shrink: Mapping[type, Callable[[Any], Any]] = {}
+    # D1: by request type, a function that returns the request without its optional part, to retry after a
+    # conflict.
+    after_conflict: Mapping[type, Callable[[Any], Any]] = {}
 
     def reads_of(self, planner: Planner, operation: Verb, args: Iterable[tuple[Any, ...]]) -> Iterator[Read]:
         """Yield the reads that an operation is likely to make. `args` has one argument tuple per call."""

@@ -105,6 +105,14 @@ class Transaction(Protocol):
         `count()` already does this when it records that a task became ready.
         """
 
+    def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> Any:
+        """Run `step` as a further operation that sees this one's writes, and return its result.
+
+        `step` must read before it writes, and must not raise `Overdue` or a `TesseraError`. Return None,
+        with nothing written by `step`, if the engine cannot run it in this transaction. Set `exclusive` if
+        `step` is safe only while no other transaction can write, because it would take locks out of order.
+        """
+
     def after_commit(self, callback: Callable[[], None]) -> None:
         """Register a callback to run after the commit. A rollback or retry discards it."""
 

@@ -15,5 +15,5 @@ class ReadOnly:
     def _reject(self, *_: object, **__: object) -> NoReturn:
         raise AssertionError("a read-only operation must not write")
 
-    write = save = save_all = save_any = count = event = ready = after_commit = _reject
+    write = save = save_all = save_any = count = event = ready = after_commit = follow_up = _reject
     alarm = quiet = skip_overdue = nothing_due_before = _reject

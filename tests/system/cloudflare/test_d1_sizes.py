@@ -27,7 +27,7 @@ MANY_LARGE = 18  # together they exceed one request
 
 @pytest.fixture(scope="module")
 def urls() -> Iterator[Iterator[str]]:
-    with Databases(10) as databases:
+    with Databases(11) as databases:
         yield iter(databases.urls)
 
 
@@ -199,3 +199,16 @@ def test_reap_scans_the_queues_once_for_all_that_are_due(store, cloudflare, worl
 
     assert store.reap() == 12
     assert sum(scans) == 2
+
+
+def test_a_claim_that_is_too_large_does_not_fail_its_submits(store: Tessera) -> None:
+    """`submit_and_claim` leaves briefs that exceed one response to `claim_batch`."""
+    store.enqueue(queue="q", kind="k", brief={}, task_id="held")
+    store.claim("q", "w")
+    store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {"text": LARGE}}] * 7)
+
+    both = store.submit_and_claim(
+        [{"task_id": "held", "fencing_token": 1, "idempotency_key": "k"}], "q", "w", 7
+    )
+
+    assert (both.results[0].state, both.leases, both.retry_after_seconds) == ("done", [], 0)

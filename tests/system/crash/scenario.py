@@ -248,7 +248,7 @@ class Scenario(DataSteps):
         self.finish("moved", queue="other")
 
     def batches(self) -> None:
-        """Enqueue three tasks in a batch, then claim and submit two of them in batches."""
+        """Enqueue three tasks in a batch, then claim, extend and submit them in batches."""
         store = self.store
         specs = [dict(queue="q", kind="k", brief={"n": n}, task_id=f"k{n}") for n in range(3)]
         specs[2]["depends_on"] = ["k0"]
@@ -262,8 +262,15 @@ class Scenario(DataSteps):
         ]
         self.step("submit batch", lambda: store.submit_batch(submits))
         self.advance_clock("backoff of k1", 5)
-        self.finish("k1")
-        self.finish("k2")
+        (lease,) = self.step("claim one", lambda: store.claim_batch("q", "w", 1, idempotency_key="one"))
+        held = dict(task_id=lease["task_id"], fencing_token=lease["fencing_token"])
+        self.step("heartbeat batch", lambda: store.heartbeat_batch([held]))
+        chained = [dict(held, idempotency_key="chained")]
+        both = self.step(
+            "submit and claim", lambda: store.submit_and_claim(chained, "q", "w", 1, idempotency_key="next")
+        )
+        (lease,) = both["leases"]
+        self.step("submit last", lambda: store.submit(lease["task_id"], lease["fencing_token"], None, "last"))
 
     def model_jobs(self) -> None:
         """Cancel one model job during its lease, and stop another by parking the task."""

@@ -176,8 +176,12 @@ class Generator:
             self.submission(task_name, ok=self.chance(0.5))
             for task_name in dict.fromkeys([name, *leased[:2]])
         ]
+        claim = {"limit": 1, **self.claim()[1]}
+        heartbeats = [{"task_id": item["task_id"], **self.optional(0.3, renew=[True])} for item in submits]
         return self.pick(
             [
+                call("submit_and_claim", submits=submits, **claim),
+                call("heartbeat_batch", heartbeats=heartbeats),
                 call("release", task_id=name, **self.optional(0.4, delay_seconds=[3], pause_seconds=[5])),
                 call("ask", task_id=name, question=self.pick([PRIVATE, self.text()])),
                 call("register_job", task_id=name, job_id=f"job-{self.number % 50}", model="small"),
@@ -193,7 +197,7 @@ class Generator:
             name = self.runner.name_of(result.task_id) if self.chance(0.7) else self.any_task()
             return call("submit", task_id=name, output=None, idempotency_key=result.key)
         name, arguments = self.use_lease(self.any_task())
-        return name, arguments | ({} if name == "submit_batch" else self.optional(0.6, fencing_token=[1, 2]))
+        return name, arguments | (self.optional(0.6, fencing_token=[1, 2]) if "task_id" in arguments else {})
 
     def resume(self) -> Call:
         name = self.targets(lambda task: task.parked)[0]

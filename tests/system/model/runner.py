@@ -79,8 +79,8 @@ class Runner:
         model.events.clear()
         if step.name in ON_A_LEASE:
             arguments = self._with_token(arguments)
-        elif step.name == "submit_batch":
-            arguments["submits"] = [self._with_token(item) for item in arguments["submits"]]
+        for name in arguments.keys() & {"submits", "heartbeats"}:
+            arguments[name] = [self._with_token(item) for item in arguments[name]]
         if step.name not in OPERATIONS:
             getattr(self, step.name)(**arguments)
         elif step.name != "undo_change" or arguments["change_id"] in model.changes:

@@ -33,6 +33,8 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "heartbeat": LEASE,
     "submit": {**LEASE, "output": 1, "idempotency_key": "i"},
     "submit_batch": {"submits": [{**LEASE, "output": 1, "idempotency_key": "i"}]},
+    "submit_and_claim": {"submits": [{**LEASE, "idempotency_key": "i"}], "queue": "q", "worker": "w"},
+    "heartbeat_batch": {"heartbeats": [LEASE]},
     "split": {**LEASE, "children": [{"brief": {}}]},
     "park": {**LEASE, "reason": "r"},
     "release": LEASE,

@@ -145,6 +145,33 @@ def submit_too_late(fixture: QueueFixture, size: int) -> None:
     assert fixture.counts() == {"dead": size}
 
 
+@case("submit_and_claim", **SUBMIT)
+def submit_and_claim_as_many(fixture: QueueFixture, size: int) -> None:
+    """One request replaces every lease, and a repeat returns the same leases."""
+    submits = list(map(submission, fixture.leased(size)))
+    ids = fixture.enqueue(fixture.spec(f"{submit['task_id']}-next") for submit in submits)
+    limit = min(max(size, 1), limits.CLAIMS_PER_BATCH_MAX)
+    for _ in range(2):
+        both = fixture.store.submit_and_claim(
+            submits, fixture.queue, "worker", limit, idempotency_key=fixture.queue
+        )
+        assert sorted(lease.task_id for lease in both.leases) == sorted(ids)
+    assert fixture.counts() == {"done": size, "leased": size}
+
+
+@case("heartbeat_batch", minimum=1, maximum=limits.HEARTBEATS_PER_BATCH_MAX, error="heartbeats")
+def renew_every_lease(fixture: QueueFixture, size: int) -> None:
+    """Each heartbeat saves its progress and gets a new token."""
+    leases = fixture.leased(size)
+    renewed = fixture.store.heartbeat_batch(
+        {"task_id": lease.task_id, "fencing_token": lease.fencing_token, "renew": True, "progress": "half"}
+        for lease in leases
+    )
+    assert [(lease.task_id, lease.fencing_token - 1) for lease in renewed] == [
+        (lease.task_id, lease.fencing_token) for lease in leases
+    ]
+
+
 @case("split", minimum=1, maximum=limits.CHILDREN_PER_SPLIT_MAX, error="children")
 def children_of_one_task(fixture: QueueFixture, size: int) -> None:
     """The last child waits for all others, and the parent receives every output."""

@@ -19,6 +19,14 @@ class SubmittedBatch(Struct, frozen=True):
 
     task_ids: list[str]
     results: list[models.Receipt | TesseraError]
+    leases: list[models.Lease] = []  # the tasks that `--claim` leased
+
+
+class ExtendedBatch(Struct, frozen=True):
+    """The results of `tessera heartbeat-batch`. `results[i]` belongs to the task `task_ids[i]`."""
+
+    task_ids: list[str]
+    results: list[models.Lease | TesseraError]
 
 
 @view
@@ -48,10 +56,23 @@ def leases(answer: models.Leases) -> Renderable:
 
 @view
 def submitted(answer: SubmittedBatch) -> Renderable:
-    """Render a row for each submitted result."""
+    """Render a row for each submitted result, followed by any new leases."""
     pairs = zip(answer.task_ids, answer.results, strict=True)
     rows = ((task_id, *_outcome_cells(result)) for task_id, result in pairs)
-    return text_layout.table("task, outcome, task is now, receipt or reason", rows, none="")
+    table = text_layout.table("task, outcome, task is now, receipt or reason", rows, none="")
+    return text_layout.Group(table, leases(models.Leases(answer.leases))) if answer.leases else table
+
+
+@view
+def extended(answer: ExtendedBatch) -> Renderable:
+    """Render a row for each heartbeat."""
+    rows = (
+        (task_id, REFUSED, None, f"{result.code}: {result.detail}")
+        if isinstance(result, TesseraError)
+        else (task_id, "extended", result.fencing_token, text_layout.moment(result.expires_at))
+        for task_id, result in zip(answer.task_ids, answer.results, strict=True)
+    )
+    return text_layout.table("task, outcome, token, expiry or reason", rows, none="")
 
 
 def _outcome_cells(result: models.Receipt | TesseraError) -> tuple[str, str | None, str]:

@@ -1,9 +1,9 @@
-"""The `enqueue-batch` and `submit-batch` commands."""
+"""The `enqueue-batch`, `submit-batch` and `heartbeat-batch` commands."""
 
 from __future__ import annotations
 
 import codecs
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from itertools import chain, islice
 from pathlib import Path
@@ -18,8 +18,9 @@ from tessera.cli.maintenance.commands import progress
 from tessera.cli.tasks import plan_files
 from tessera.cli.tasks.enqueue_files import Mark, Sender, describe, encode_all, store_all
 from tessera.cli.tasks.task_files import FileTask, TaskFile
+from tessera.core.batch_outcomes import with_problems
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.limits import TASKS_PER_BATCH_MAX
+from tessera.core.limits import HEARTBEATS_PER_BATCH_MAX, TASKS_PER_BATCH_MAX
 from tessera.core.text_decoding import NotText
 
 if TYPE_CHECKING:
@@ -170,9 +171,29 @@ def _store_many(
 
 @click.command()
 @click.argument("submits", metavar="FILE", type=options.OUTCOMES)
+@click.option(
+    "--claim", "queues", multiple=True, metavar="QUEUE", help="Then lease tasks from this queue. Repeatable."
+)
+@click.option("--worker", metavar="NAME", help="With --claim: the worker's name, recorded in the leases.")
+@click.option("--limit", type=int, metavar="N", help="With --claim: lease up to N tasks. Default: 1.")
+@click.option(
+    "--kind", "kinds", multiple=True, metavar="KIND", help="With --claim: only this kind of task. Repeatable."
+)
+@click.option(
+    "--effect",
+    "effect_classes",
+    multiple=True,
+    type=options.EFFECT,
+    help="With --claim: only this effect class. Repeatable.",
+)
+@click.option(
+    "--idempotency-key", metavar="KEY", help="With --claim: repeating a key returns the same live leases."
+)
 @options.prints
 @options.takes_store
-def submit_batch(store: Tessera, emit: Any, submits: list[Any]) -> None:
+def submit_batch(
+    store: Tessera, emit: Any, submits: list[Any], queues: tuple[str, ...], **claim: Any
+) -> None:
     """Submit the results of many tasks.
 
     FILE (or @FILE, or - for standard input) contains up to 100 results, as a JSON array or one per line. Each
@@ -182,18 +203,65 @@ def submit_batch(store: Tessera, emit: Any, submits: list[Any]) -> None:
     Each result is accepted or rejected independently and gets one line of output, in order. Exits 1 if any
     was rejected.
 
+    With --claim, the same request also leases the next tasks. If it leases none, run `tessera claim`.
+
     \b
     Example:
       tessera submit-batch outcomes.jsonl
+      tessera submit-batch outcomes.jsonl --claim builds --worker w1 --limit 10
       echo '{"task_id": "t_0198c2", "fencing_token": 1, "output": {"pages": 12}}' | tessera submit-batch -
     """
     from tessera.cli.tasks.batch_views import SubmittedBatch
 
     if not submits:
         raise InvalidRequest("the file contains no results")
-    results = store.submit_batch([_with_key(submit) for submit in submits])
-    wire = [result.problem() if isinstance(result, TesseraError) else result for result in results]
-    emit(SubmittedBatch([submit["task_id"] for submit in submits], results), wire=models.Submitted(wire))
+    claim = options.given(**claim)
+    if claim and not queues:
+        raise click.UsageError("--worker, --limit, --kind, --effect and --idempotency-key require --claim")
+    if queues and "worker" not in claim:
+        raise click.UsageError("--claim requires --worker")
+    keyed = [_with_key(submit) for submit in submits]
+    wire: models.Submitted | models.SubmittedAndClaimed
+    if queues:
+        both = store.submit_and_claim(keyed, queues, **({"limit": 1} | claim))
+        results, leases = both.results, both.leases
+        wire = models.SubmittedAndClaimed(with_problems(results), leases, both.retry_after_seconds)
+    else:
+        results, leases = store.submit_batch(keyed), []
+        wire = models.Submitted(with_problems(results))
+    emit(SubmittedBatch([submit["task_id"] for submit in submits], results, leases), wire=wire)
+    _exit_if_rejected(results)
+
+
+@click.command()
+@click.argument("heartbeats", metavar="FILE", type=options.Documents(HEARTBEATS_PER_BATCH_MAX))
+@options.prints
+@options.takes_store
+def heartbeat_batch(store: Tessera, emit: Any, heartbeats: list[Any]) -> None:
+    """Extend many leases.
+
+    FILE (or @FILE, or - for standard input) contains up to 100 heartbeats, as a JSON array or one per line.
+    Each is an object with task_id and fencing_token, and optionally progress, fraction, checkpoint and renew.
+
+    Each heartbeat is accepted or rejected independently and gets one line of output, in order. Exits 1 if any
+    was rejected.
+
+    \b
+    Example:
+      tessera heartbeat-batch leases.jsonl
+      echo '{"task_id": "t_0198c2", "fencing_token": 1}' | tessera heartbeat-batch -
+    """
+    from tessera.cli.tasks.batch_views import ExtendedBatch
+
+    if not heartbeats:
+        raise InvalidRequest("the file contains no heartbeats")
+    results = store.heartbeat_batch(heartbeats)
+    task_ids = [heartbeat["task_id"] for heartbeat in heartbeats]
+    emit(ExtendedBatch(task_ids, results), wire=models.Extended(with_problems(results)))
+    _exit_if_rejected(results)
+
+
+def _exit_if_rejected(results: Sequence[object]) -> None:
     codes = [result.code for result in results if isinstance(result, TesseraError)]
     if codes:
         named = ", ".join(sorted(set(codes)))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -113,6 +113,9 @@ class D1Transaction(RemoteTransaction):
         self.wrote = True
         values = attrgetter(*self._reads.params(name))
         self.decided.write_any(name, [values(row) for row in rows])
+
+    def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> None:
+        """Return None without running `step`, because reads cannot see buffered writes."""
 
 
 class D1Snapshot(ReadOnly):

@@ -126,6 +126,8 @@ class Writer:
                     CONFLICT_PAUSE_SECONDS_MAX, retries_min=LOST_RACES_MAX
                 ):
                     raise conflicts.error() from race
+                if job.args and (reduce := self._database.hints.after_conflict.get(type(job.args[-1]))):
+                    job.args = (*job.args[:-1], reduce(job.args[-1]))
                 again = self._reads.used_reads
 
     def _shrink(self, job: Job, error: TooLarge) -> None:

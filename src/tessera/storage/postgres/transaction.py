@@ -7,6 +7,7 @@ from typing import Any
 
 from tessera.storage.pending import Pending, RemoteTransaction
 from tessera.storage.postgres.batching import Batching
+from tessera.storage.postgres.missing_locks import MissingLocks, Unlocked
 
 
 class PostgresTransaction(RemoteTransaction):
@@ -73,6 +74,23 @@ class PostgresTransaction(RemoteTransaction):
     ) -> None:
         self._writer.missing.abort_if_any()
         super().event(type_name, queue, task_id, worker, fencing_token, key_id, data)
+
+    def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> Any:
+        writer = self._writer
+        writer.missing.abort_if_any()
+        if exclusive:
+            return None
+        # The operation cannot be rerun after its writes, so a missing lock ends only `step`.
+        missing, writer.missing = writer.missing, MissingLocks(stop_early=True)
+        wrote, self.wrote = self.wrote, False
+        try:
+            return step()
+        except Unlocked:
+            assert not self.wrote, "an operation must not read unlocked rows after its first write"
+            return None
+        finally:
+            writer.missing = missing
+            self.wrote |= wrote
 
     def skip_overdue(self, queue: int) -> None:
         self._writer.missing.abort_if_any()

@@ -89,6 +89,13 @@ class SqliteTransaction(PendingTransaction):
         self.wrote = True
         self._prepared[name].save_all(rows)
 
+    def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> Any:
+        wrote, self.wrote = self.wrote, False
+        try:
+            return step()
+        finally:
+            self.wrote |= wrote
+
     def alarm(self, queue: int, at: int) -> None:
         alarms = self._writer.alarms
         if at < alarms.get(queue, 0):

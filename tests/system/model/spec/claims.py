@@ -45,6 +45,18 @@ def claim_batch(model: Model, limit: int, **arguments: Any) -> Fields:
     return Fields(leases=leases) if leases else _empty(model, request)
 
 
+def chained_claim(model: Model, limit: int, **arguments: Any) -> dict[str, Any]:
+    """Check the claim of a `submit_and_claim`, which the store may decline with a retry time of 0."""
+    request, result = Request(**arguments), model.observed.result
+    if not (result["leases"] or result["retry_after_seconds"]):
+        return {}
+    if _leased_under_key(model, request) and not any(e["type"] == "claimed" for e in model.observed.events):
+        picked = [model.tasks[lease["task_id"]] for lease in result["leases"]]  # overdue work stays undone
+        require(set(picked) <= set(_leased_under_key(model, request)), "a repeat returns its leases", picked)
+        return {"leases": [_view(model, task, request) for task in picked]}
+    return {"leases": _claim(model, request, limit, result["leases"])}
+
+
 def _claim(model: Model, request: Request, limit: int, granted: list[dict[str, Any]]) -> list[Fields]:
     for queue in request.queues:
         model.queue(queue)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from tests.system.model.expect import Fields
-from tests.system.model.spec.claims import new_lease, next_deadline
+from tests.system.model.spec.claims import chained_claim, new_lease, next_deadline
 from tests.system.model.spec.entities import EFFECT_CLASSES, Question, Refused, Result, after
 from tests.system.model.spec.limits import pause_after_release
 from tests.system.model.spec.state import Model, operation
@@ -72,10 +73,24 @@ def submit(
 
 @operation
 def submit_batch(model: Model, submits: list[dict[str, Any]]) -> list[Fields]:
+    return _each(submit, model, submits)
+
+
+@operation
+def submit_and_claim(model: Model, submits: list[dict[str, Any]], **claim: Any) -> Fields:
+    return Fields(results=submit_batch(model, submits), **chained_claim(model, **claim))
+
+
+@operation
+def heartbeat_batch(model: Model, heartbeats: list[dict[str, Any]]) -> list[Fields]:
+    return _each(heartbeat, model, heartbeats)
+
+
+def _each(single: Callable[..., Fields], model: Model, items: list[dict[str, Any]]) -> list[Fields]:
     results = []
-    for item in submits:
+    for item in items:
         try:
-            results.append(submit(model, **item))
+            results.append(single(model, **item))
         except Refused as error:
             results.append(Fields(code=error.args[0]))
     return results
