@@ -7,6 +7,8 @@ import os
 import random
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -19,8 +21,10 @@ from tessera.core.errors import TesseraError
 from tessera.core.runtime import real_runtime
 from tessera.models import Raw
 from tessera.queue.models import Claim, DefineQueue, Lease, Submit, TaskSpec
+from tessera.storage.port import LoopWrites
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import LoopEngine
+from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.surface import SURFACE
 from tests.system.powercut.disk import DiskTrace, RecordingVFS
 
@@ -110,8 +114,14 @@ def test_power_cut_with_threads(trace: DiskTrace, tmp_path: Path) -> None:
 
 
 async def run_callers(path: str, trace: DiskTrace) -> None:
-    """Run forty callers on an event loop, including operations that fail with an exception."""
+    """Run forty callers on the service's engine."""
     engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
+    await call_concurrently(engine, trace, 40)
+    engine.close()
+
+
+async def call_concurrently(engine: LoopEngine | LoopWrites, trace: DiskTrace, callers: int) -> None:
+    """Run callers on an event loop, including operations that fail with an exception."""
 
     async def run_operation(operation: str, model: Any) -> Any:
         response = await engine.submit(OPERATIONS[operation], OWNER, model)
@@ -138,8 +148,7 @@ async def run_callers(path: str, trace: DiskTrace) -> None:
                     await engine.submit(buggy_operation)
 
     await run_operation("define_queue", DefineQueue(name="q", backoff_base_seconds=0))
-    await asyncio.gather(*(call(f"w{n}") for n in range(40)))
-    engine.close()
+    await asyncio.gather(*(call(f"w{n}") for n in range(callers)))
 
 
 def buggy_operation(tx: Any, runtime: Any) -> None:
@@ -163,6 +172,26 @@ def test_power_cut_with_event_loop(
     live = tmp_path / "live"
     live.mkdir()
     asyncio.run(run_callers(str(live / "s.db"), trace))
+    apsw.set_default_vfs("unix")
+    cut_everywhere(trace, tmp_path)
+
+
+def test_power_cut_on_a_workers_loop(
+    trace: DiskTrace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A power cut loses nothing acknowledged to a loop that shares the library's writer."""
+    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 8)
+    live = tmp_path / "live"
+    live.mkdir()
+
+    async def main() -> None:
+        with (
+            ThreadPoolExecutor() as threads,
+            closing(DirectEngine(str(live / "s.db"), real_runtime())) as engine,
+        ):
+            await call_concurrently(engine.on_loop(asyncio.get_running_loop(), threads), trace, 4)
+
+    asyncio.run(main())
     apsw.set_default_vfs("unix")
     cut_everywhere(trace, tmp_path)
 
