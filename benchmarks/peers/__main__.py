@@ -72,7 +72,10 @@ def run_rounds(plans: dict[str, Plan], rounds: int, directory: Path) -> tuple[Re
                 try:
                     earlier.append(producers[label].submit(measure, plans[label], previous).result())
                 except Exception:
-                    print(f"{label} failed and is left out:\n{traceback.format_exc()}", file=sys.stderr)
+                    print(
+                        f"{label} failed and is omitted from the results:\n{traceback.format_exc()}",
+                        file=sys.stderr,
+                    )
                     del results[label]
                     continue
                 rates = " / ".join(f"{rate:,.0f}" for rate in earlier[-1].throughput.values())
