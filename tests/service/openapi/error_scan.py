@@ -17,7 +17,16 @@ from typing import Any
 
 from tessera.access.guard import Guarded
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
-from tessera.models import CancelledTasks, Dismissed, Edited, Imported, Requeued, Submitted
+from tessera.models import (
+    CancelledTasks,
+    Dismissed,
+    Edited,
+    Extended,
+    Imported,
+    Requeued,
+    Submitted,
+    SubmittedAndClaimed,
+)
 from tessera.service.openapi import operation_errors
 from tessera.service.openapi.errors import COMMON_ERRORS, ErrorClass
 from tessera.surface import SURFACE, Row
@@ -37,6 +46,8 @@ SKIPPED_PREFIX = "settle_"
 # Batch operations report per-task errors in their result. Only these errors fail the whole request.
 BATCH_ERRORS: dict[type, frozenset[ErrorClass]] = {
     Submitted: frozenset(),
+    SubmittedAndClaimed: frozenset(),
+    Extended: frozenset(),
     Requeued: frozenset({ScopeDenied}),
     CancelledTasks: frozenset({ScopeDenied}),
     Dismissed: frozenset({ScopeDenied}),
