@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import socket
+from contextlib import closing
 from typing import Any
 
 import httpx
 import pytest
 
 import tessera
+from tessera.client.async_direct_http import AsyncDirectHttp
 from tessera.client.direct_http import DirectHttp, supports
-from tessera.client.http_messages import Key, Wire
+from tessera.client.http_messages import Key, Received, Wire
 from tessera.client.httpx_http import HttpxHttp
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Unavailable
@@ -63,23 +66,32 @@ def test_requests_match_httpx(fake_server, http_response, world: World, operatio
             "",
         ),
         (b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\n{}", "DecodingError"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}" * 2, ""),
+        (b"HTTP/1.1 101 X\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n", "RemoteProtocolError"),
     ],
-    ids=map(str, range(10)),
+    ids=map(str, range(12)),
 )
 def test_responses_are_parsed_as_in_httpx(fake_server, world: World, response: bytes, failure: str) -> None:
-    """Both clients handle each framing and encoding, and a missing response, in the same way."""
+    """All clients handle each framing and encoding, and a missing response, in the same way."""
     runtime = world.runtime()
     wire = Wire(fake_server.url, None, runtime)
     sent = wire.request("counts", b"{}")
     fake_server.responses[:] = [response or None]
 
-    for http in (DirectHttp(wire.url, runtime), HttpxHttp(wire, None, runtime)):
-        if failure:
-            with pytest.raises(Unavailable, match=rf"may not have been applied \({failure}\)"):
-                http.exchange(sent)
-        else:
-            assert http.exchange(sent).content == b"{}"
-        http.close()
+    async def exchange_async() -> Received:
+        http = AsyncDirectHttp(wire.url, runtime)
+        try:
+            return await http.exchange(sent)
+        finally:
+            await http.close()
+
+    with closing(DirectHttp(wire.url, runtime)) as ours, closing(HttpxHttp(wire, None, runtime)) as theirs:
+        for exchange in (ours.exchange, theirs.exchange, lambda _: asyncio.run(exchange_async())):
+            if failure:
+                with pytest.raises(Unavailable, match=rf"may not have been applied \({failure}\)"):
+                    exchange(sent)
+            else:
+                assert exchange(sent).content == b"{}"
 
 
 def test_connection_is_reused_until_idle_or_closed(client: Tessera, service, key, world: World) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import cache
 from types import GenericAlias
 from typing import Any, BinaryIO, Final
@@ -18,6 +19,7 @@ from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
 from msgspec import Raw, Struct
+from msgspec.structs import astuple
 
 from tessera import models
 from tessera.client.retries import repeatable
@@ -53,6 +55,8 @@ _KEY: Final = re.compile(r"[\x21-\x7e]{1,512}")
 _VISIBLE: Final = re.compile(r"[\x21-\x7e]+")
 _PLAIN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]*")
 _PATH_FIELD: Final = re.compile(r"\{(\w+)\}")
+_NULL: Final = Raw(b"null")
+_decode_members: Final = msgspec.json.Decoder(dict[str, Raw]).decode
 _ANSWERS: Final = {"answer": "answer", "resume": "input"}  # the field with the answer, by operation
 _WAITS: Final = ("wait_seconds", "wait")
 _HEADER_NAMES: Final = {
@@ -144,16 +148,18 @@ class Wire:
             raise InvalidRequest(
                 f"{operation} is not available over HTTP; open the store directly on its machine"
             )
-        fields = _without_nulls(row, msgspec.json.decode(document, type=dict[str, Raw]))
+        fields = _without_nulls(row, _decode_members(document))
         if (answer := fields.get(_ANSWERS.get(operation, ""))) and b'"decision"' in bytes(answer):
             from tessera.queue import review_authors  # deferred: only a verdict on a review needs it
 
             review_authors.refuse_in_client(msgspec.json.decode(answer))
-        waits = sum(_seconds(fields.get(name)) for name in _WAITS)
+        waits = sum([_seconds(fields[name]) for name in _WAITS if name in fields])
         is_repeatable = repeatable(row, fields)
         headers = self._headers(row, document, fields)
-        named = {name: _in_path(row, document, fields.pop(name)) for name in _PATH_FIELD.findall(row.path)}
-        path = row.path.format(**{name: quote(value, safe=":") for name, value in named.items()})
+        path, named = row.path, {}
+        if "{" in path:
+            named = {name: _in_path(row, document, fields.pop(name)) for name in _PATH_FIELD.findall(path)}
+            path = path.format_map({name: quote(value, safe=":") for name, value in named.items()})
         query, content = {}, None
         if row.reads or row.body == "bytes":
             query = {name: _in_query(value) for name, value in fields.items()}
@@ -244,16 +250,16 @@ def _required(model: type[models.Model]) -> frozenset[str]:
 def _without_nulls(row: Row, fields: dict[str, Raw]) -> dict[str, Raw]:
     """Drop optional request fields that are null. A required field is always sent, even if it is null."""
     required = _required(row.ask)
-    return {name: value for name, value in fields.items() if name in required or bytes(value) != b"null"}
+    return {name: value for name, value in fields.items() if name in required or value != _NULL}
 
 
-def _seconds(value: Raw | None) -> float:
+def _seconds(value: Raw) -> float:
     """Return the number of seconds in a request field such as `wait_seconds`.
 
-    Return 0 if the value is missing or invalid. An invalid value is left for the service to reject.
+    Return 0 if the value is invalid, which is left for the service to reject.
     """
     try:
-        return msgspec.json.decode(value or b"0", type=float)
+        return msgspec.json.decode(value, type=float)
     except msgspec.ValidationError:
         return 0
 
@@ -335,7 +341,7 @@ def _read(content: bytes, model: type[Model]) -> Model:
 
 
 def _read_submitted(content: bytes, _model: type[Model]) -> Model:
-    return models.Submitted(_read_entries(_members(content)["results"], models.Receipt))
+    return models.Submitted(_read_entries(_decode_members(content)["results"], models.Receipt))
 
 
 def _read_entries(results: Raw, model: type[Model]) -> list[Any]:
@@ -345,20 +351,26 @@ def _read_entries(results: Raw, model: type[Model]) -> list[Any]:
     except msgspec.ValidationError:  # at least one entry is a problem document
         entries = msgspec.json.decode(results, type=list[Raw])
     return [
-        msgspec.json.decode(entry, type=dict if "code" in _members(entry) else model) for entry in entries
+        msgspec.json.decode(entry, type=dict if "code" in _decode_members(entry) else model)
+        for entry in entries
     ]
 
 
-def _members(document: bytes | Raw) -> dict[str, Raw]:
-    return msgspec.json.decode(document, type=dict[str, Raw])
-
-
 def _read_extended(content: bytes, _model: type[Model]) -> Model:
-    return models.Extended(_read_entries(_members(content)["results"], models.Lease))
+    return models.Extended(_read_entries(_decode_members(content)["results"], models.Lease))
+
+
+@cache
+def _receipts_and_leases_decoder() -> msgspec.json.Decoder[Any]:
+    """Return a single-pass decoder for a `submit_and_claim` response in which every submit succeeded."""
+    fields = {"results": list[models.Receipt], "leases": list[models.Lease], "retry_after_seconds": int}
+    return msgspec.json.Decoder(msgspec.defstruct("ReceiptsAndLeases", fields.items()))
 
 
 def _read_submitted_and_claimed(content: bytes, _model: type[Model]) -> Model:
-    members = _members(content)
+    with suppress(msgspec.ValidationError):  # raised if a result is a problem document
+        return models.SubmittedAndClaimed(*astuple(_receipts_and_leases_decoder().decode(content)))
+    members = _decode_members(content)
     return models.SubmittedAndClaimed(
         _read_entries(members["results"], models.Receipt),
         msgspec.json.decode(members["leases"], type=list[models.Lease]),
