@@ -1,7 +1,7 @@
 """HTTP through httpx, which is used for proxies and for URLs that need encoding.
 
 On every request, httpx's pool does work that is quadratic in its number of connections, and it assigns the
-same idle connection to all waiting requests. Each request in progress therefore gets a transport of its own,
+same idle connection to all waiting requests. Each request in progress therefore gets a separate transport,
 which holds one connection.
 
 Why: docs/decisions/clients-and-workers.md#http-without-a-library
