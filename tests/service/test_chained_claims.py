@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -24,7 +25,7 @@ from tessera.service.routes import Routes
 from tessera.service.waiting import LongPolling
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
-from tests.service.running import serving
+from tests.service.running import RunningService, read_reply, serving
 
 TARGETS = Routes(SURFACE.values()).by_verb()
 
@@ -110,6 +111,22 @@ def test_a_disconnected_client_keeps_only_leases_that_it_can_find(path: str, key
     with tessera.open(path) as store:
         assert (store.task("t0").state, store.task("t1").state) == ("done", state)
         assert store.task("t1").fencing_token == 1
+
+
+def test_a_cached_head_keeps_the_checks(service: RunningService) -> None:
+    """On one connection, batches are accepted, and a duplicate field is still rejected."""
+    service.queue("cached")
+    submits = [{"task_id": "absent", "fencing_token": 1, "idempotency_key": key} for key in "ab"]
+    body = json.dumps({"submits": submits, "queue": "cached", "worker": "w"})
+    twice = body.replace('"worker"', '"worker": "v", "worker"')
+    statuses = []
+    with service.raw() as connection:
+        for text in (body, body, twice):
+            head = f"POST /v1/leases/submit-and-claim HTTP/1.1\r\nHost: 127.0.0.1:{service.port}\r\n"
+            head += f"Authorization: Bearer {service.admin}\r\nContent-Type: application/json\r\n"
+            connection.sendall(f"{head}Content-Length: {len(text)}\r\n\r\n{text}".encode())
+            statuses.append(read_reply(connection).status)
+    assert statuses == [200, 200, 400]
 
 
 def test_the_rate_limit_stops_only_the_claim(tmp_path: Path) -> None:

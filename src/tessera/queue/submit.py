@@ -52,6 +52,7 @@ class SubmitGroup:
         self.ended: list[PlannedSubmit] = []
         self.waiters: list[dependencies.Waiter] = []  # the tasks that wait for the ended tasks
         self.submitted: set[int] = set()  # serials of the tasks submitted so far
+        self.permitted: tuple[Caller, int, str] | None = None  # the last caller, queue and kind to pass
         task_ids, keys = [], []
         for _, request in requests:
             task_ids.append(request.task_id)
@@ -135,10 +136,12 @@ def _decide(
     task = group.tasks.get(request.task_id)
     if task is None:
         return removed_tasks.replayed(tx, caller, request, is_taken=key in group.results)
-    queue = tasks.queue_of(tx, task)
-    if not grants.sees_workspace(caller, queue.workspace_id):
-        raise NotFound("the task does not exist")
-    grants.require_task_access(caller, queue.name, task.kind)
+    if group.permitted != (access := (caller, task.queue, task.kind)):
+        queue = tasks.queue_of(tx, task)
+        if not grants.sees_workspace(caller, queue.workspace_id):
+            raise NotFound("the task does not exist")
+        grants.require_task_access(caller, queue.name, task.kind)
+        group.permitted = access
     if (first := group.results.get(key)) is not None:
         return _replayed(task, first)
     if key in group.removed:

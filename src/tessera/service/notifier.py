@@ -55,6 +55,8 @@ class Notifier:
             return
         if news.events:
             self._notify(LOG)
+        if self._waiting.keys() == {LOG}:  # the usual case, in which the events need no inspection
+            return
         for type_, task_id in news.events:
             if type_ in ENDING_EVENTS and task_id is not None:
                 self._notify(task_channel(task_id))

@@ -21,7 +21,7 @@ from msgspec import structs
 from tessera.access.key_lookup import digest
 from tessera.core.models import Model
 from tessera.core.trace_context import well_formed
-from tessera.queue.models import Claim
+from tessera.queue.models import Claim, SubmitAndClaim
 from tessera.queue.task_traces import of_tasks
 from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX, FastPath, FastRequest
 from tessera.service.key_cache import bearer_token
@@ -110,11 +110,11 @@ class CachedHead:
         ):
             return None
         names = self._names(body)
-        if len(names) != len(set(names)):
-            return None
         try:
             params = self._decode(body)
         except _DECODING_ERRORS:
+            return None
+        if len(names) - len(set(names)) != _expected_repeats(params):
             return None
         if (self._takes_key and getattr(params, _KEY_FIELD) is not None) or (
             isinstance(params, Claim) and params.wait_seconds
@@ -144,6 +144,8 @@ class RepeatedHeads:
             if (params := cached.match(data)) is not None:
                 if (caller := self._fast_path.keys.of_hash(cached.key_sha256)) is None:
                     return None
+                if isinstance(params, SubmitAndClaim) and self._fast_path.polling.chained.is_busy:
+                    return None
                 request = FastRequest(self._fast_path, cached.target, cached.headers, client)
                 request.caller, request.params = caller, params
                 return request
@@ -168,6 +170,13 @@ class RepeatedHeads:
             cached = CachedHead(head, gaps, request.target, Headers.of(fixed_headers))
             if cached.match(data) == request.params:
                 self._cached.appendleft(cached)
+
+
+def _expected_repeats(params: Model) -> int:
+    """Return how often a body without duplicate fields repeats a field name: each submit has its own key."""
+    if not isinstance(params, SubmitAndClaim):
+        return 0
+    return max(0, sum(submit.idempotency_key is not None for submit in params.submits) - 1)
 
 
 @cache

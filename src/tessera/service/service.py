@@ -284,7 +284,7 @@ class Service:
                 self._metrics.record_latency(target.row.name, self._runtime.elapsed_us() - since_us)
 
     def _on_commit(self, news: CommitSummary) -> None:
-        if news.foreign or any(type_ == "key_revoked" for type_, _ in news.events):
+        if news.may_revoke_keys:
             self._keys.forget()
         self._polling.on_commit(news)
         self._notifier.on_commit(news)

@@ -94,7 +94,7 @@ class WaitingClaims:
 
     def on_commit(self, news: CommitSummary) -> None:
         """React to a commit by retrying the waiting claims that it may affect."""
-        if news.foreign or any(type_ == "key_revoked" for type_, _ in news.events):
+        if news.may_revoke_keys:
             self._broadcasts += 1
             self._offer_all(len(self._groups))
             return

@@ -185,6 +185,11 @@ class CommitSummary(Struct, frozen=True):
     events: Sequence[tuple[str, str | None]] = ()  # (type, task id) of each new event
     foreign: bool = False  # another process has written, so anything may have changed
 
+    @property
+    def may_revoke_keys(self) -> bool:
+        """True if an API key may have been revoked."""
+        return self.foreign or "key_revoked" in dict(self.events)
+
 
 class AsyncEngine(Protocol):
     """An engine for callers on one event loop, with awaitable results and commit notifications."""
