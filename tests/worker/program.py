@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from pathlib import Path
 
-from tessera.worker import Worker
+from tessera.worker import Stopped, Worker
 
 url, directory = sys.argv[1], Path(sys.argv[2])
 worker = Worker("q", url, name="program", grace_seconds=0.2, poll_seconds=600)
@@ -29,8 +30,8 @@ def deaf(lease, context):
 def finish(lease, context):
     """Return a result as soon as the worker is stopping."""
     (directory / lease.task_id).touch()
-    while not context.stopping:
-        context._interrupted.wait(60)
+    with suppress(Stopped):
+        context.wait(60)
     return "just in time"
 
 

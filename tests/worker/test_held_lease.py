@@ -18,6 +18,7 @@ from tessera.worker.batches import HeartbeatBatcher, ResultBatcher
 from tessera.worker.held_lease import HeldLease, LeaseStatus, Link
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.outcomes import Release
+from tessera.worker.shared_timer import SharedTimer
 from tessera.worker.store_access import ThreadedTransport
 from tests.worker.conftest import RecordingListener
 
@@ -37,7 +38,7 @@ def held(world, store, outage) -> Iterator[HeldLease]:
     with ThreadPoolExecutor(1) as threads:
         view = AsyncTessera(ThreadedTransport(outage, threads))
         results, heartbeats = ResultBatcher(view, lambda slots: None), HeartbeatBatcher(view)
-        yield HeldLease(Link(view, results, heartbeats, world.runtime(), clock), lease)
+        yield HeldLease(Link(view, results, heartbeats, world.runtime(), clock, SharedTimer()), lease)
 
 
 def test_heartbeats_come_at_half_their_interval(held) -> None:

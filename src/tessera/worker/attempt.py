@@ -7,7 +7,7 @@ import contextvars
 import inspect
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -20,14 +20,21 @@ from tessera.triage.causes import truncate_error
 from tessera.worker import reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
-from tessera.worker.heartbeat_timer import HeartbeatTimer
 from tessera.worker.held_lease import HeldLease, LeaseStatus
 from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Unfit
 from tessera.worker.reports import Report
+from tessera.worker.shared_timer import SharedTimer
 
 log = logging.getLogger("tessera.worker")
 Handler = Callable[[Lease, Context], Any]
 SHUTDOWN_SECONDS: Final = 2.0  # how long a worker that is shutting down waits for the store
+
+
+def is_async(handler: Handler) -> bool:
+    """Return True if the handler is a coroutine function, or an object with an async `__call__`."""
+    return inspect.iscoroutinefunction(handler) or inspect.iscoroutinefunction(
+        getattr(handler, "__call__", None)  # noqa: B004 - not a test for being callable
+    )
 
 
 class Attempt:
@@ -37,16 +44,14 @@ class Attempt:
     thread cannot be interrupted.
     """
 
-    def __init__(
-        self, handler: Handler, held: HeldLease, context: Context, timer: HeartbeatTimer, runtime: Runtime
-    ) -> None:
+    def __init__(self, held: HeldLease, context: Context, timer: SharedTimer, runtime: Runtime) -> None:
         self._timer = timer
-        self._handler = handler
         self._held = held
         self._context = context
         self._runtime = runtime
         self._start_us = runtime.elapsed_us()
-        self._ended: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self._loop = asyncio.get_running_loop()
+        self._ended: asyncio.Future[Any] = self._loop.create_future()
         self._variables = contextvars.copy_context()  # includes the trace context
         self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
         self._handed_back = False
@@ -66,14 +71,14 @@ class Attempt:
         self._context.tell_stopping()
         self._ended.cancel()  # interrupts a coroutine; a thread keeps running and its result is ignored
 
-    async def run(self) -> Report:
-        """Run the handler, end the lease and return a report of the outcome."""
+    async def run(self, handler: Handler, on_loop: bool) -> Report:
+        """Run the handler, end the lease and return a report. `on_loop` is `is_async(handler)`."""
         held = self._held
         held.when_progressed = self._hasten_heartbeat
         self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, held.seconds_left / 2)))
         try:
             if not self._context.stopping:  # do not start if the worker is already stopping
-                self._start()
+                self._start(handler, on_loop)
                 await self._until_ended()
             return await self._finish()
         finally:
@@ -86,25 +91,22 @@ class Attempt:
 
     # While the handler runs
 
-    def _start(self) -> None:
-        if inspect.iscoroutinefunction(self._handler) or inspect.iscoroutinefunction(
-            getattr(self._handler, "__call__", None)  # noqa: B004 - checks for an async `__call__`
-        ):
-            self._ended = asyncio.ensure_future(self._handler(self._held.lease, self._context))
+    def _start(self, handler: Handler, on_loop: bool) -> None:
+        if on_loop:
+            self._ended = self._loop.create_task(handler(self._held.lease, self._context))
         else:
-            loop = asyncio.get_running_loop()
             name = f"tessera-handler-{self._held.lease.task_id}"
             run = contextvars.copy_context().run  # propagates the trace context
-            threading.Thread(target=run, args=(self._in_thread, loop), name=name, daemon=True).start()
+            threading.Thread(target=run, args=(self._in_thread, handler), name=name, daemon=True).start()
 
-    def _in_thread(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _in_thread(self, handler: Handler) -> None:
         result, failure = None, None
         try:
-            result = self._handler(self._held.lease, self._context)
+            result = handler(self._held.lease, self._context)
         except BaseException as error:  # every exception is handled on the event loop
             failure = error
         with suppress(RuntimeError):  # the loop is closed: the worker has abandoned this handler
-            loop.call_soon_threadsafe(self._set_outcome, result, failure)
+            self._loop.call_soon_threadsafe(self._set_outcome, result, failure)
 
     def _set_outcome(self, result: Any, failure: BaseException | None) -> None:
         if self._ended.done():
@@ -168,31 +170,30 @@ class Attempt:
         """Return the handler's return value or exception, or `Release` if the handler was stopped."""
         if not self._ended.done() or self._ended.cancelled():
             return Release()
-        failure = self._ended.exception()
+        if (failure := self._ended.exception()) is None:
+            return self._ended.result()
         if isinstance(failure, Unfit):
             self.unfit = failure
-        if isinstance(failure, Unfit | Stopped):
-            return Release()
-        return self._ended.result() if failure is None else failure
+        return Release() if isinstance(failure, Unfit | Stopped) else failure
 
-    async def _apply_outcome(self, outcome: Any) -> Report:
+    def _apply_outcome(self, outcome: Any) -> Awaitable[Report]:
         match outcome:
             case Release():
-                return await self._transition(self._held.release(outcome), reports.RELEASED)
+                return self._transition(self._held.release(outcome), reports.RELEASED)
             case Split(children):
-                return await self._transition(self._held.split(children), reports.SPLIT)
+                return self._transition(self._held.split(children), reports.SPLIT)
             case Park(reason, resume_within, input_schema):
                 parking = self._held.park(reason, resume_within, input_schema)
-                return await self._transition(parking, reports.PARKED)
+                return self._transition(parking, reports.PARKED)
             case errors.StaleLease():  # raised by the handler's own store call or by `Context.check`
                 raise outcome
             case Failed():
-                return await self._submit_failure(str(outcome))
+                return self._submit_failure(str(outcome))
             case BaseException():
                 log.info("%s failed", self._held.lease.task_id, exc_info=outcome)
-                return await self._submit_failure(f"{type(outcome).__name__}: {outcome}")
+                return self._submit_failure(f"{type(outcome).__name__}: {outcome}")
             case output:
-                return await self._submit_success(output)
+                return self._submit_success(output)
 
     async def _transition(self, request: Any, word: str) -> Report:
         """Await a request to split, park or release the task. Fail the attempt if the request is invalid."""

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Callable, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -27,11 +28,12 @@ ENTRIES_MAX: Final = SUBMITS_PER_BATCH_MAX
 BYTES_MAX: Final = 256 << 10  # too small to exceed the service's limit on arrays and objects in a body
 IN_FLIGHT: Final = 2  # one batch for the store to work on, while the worker handles the other's response
 SLOW_SECONDS: Final = 0.05  # after this long, a batch no longer holds back later entries
+ITERATIONS_PER_HANDLER: Final = 2  # of the event loop, to start an attempt and run its async handler
 TRANSIENT_ERRORS: Final = (errors.Unavailable, errors.RateLimited)
 UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an older service
 
 
-class Entry(Struct, frozen=True):
+class Entry(Struct, frozen=True, gc=False):
     """One attempt's encoded request, the future for its response, and the slot that it can pass on."""
 
     request: Raw
@@ -39,7 +41,7 @@ class Entry(Struct, frozen=True):
     slot: Slot | None
 
 
-class Batcher:
+class Batcher(ABC):
     """Sends the requests for one operation, in batches when several are ready.
 
     A request leaves on the next iteration of the event loop, unless `IN_FLIGHT` batches are under way. It
@@ -50,19 +52,21 @@ class Batcher:
         self._store = store
         self._operation = operation
         self._context = contextvars.copy_context()  # a batch belongs to no attempt's trace
+        self._is_supported = True  # False if the service is too old for the subclass's batch operation
+        self._is_failing = False  # the last request found the store unavailable
         self._waiting: list[Entry] = []
         self._waiting_bytes = 0
         self._requests: set[asyncio.Task[None]] = set()
         self._recent: dict[asyncio.Task[None], asyncio.TimerHandle] = {}  # requests that are not slow yet
 
-    async def call(self, fields: Mapping[str, Any], slot: Slot | None = None) -> Any:
+    def call(self, fields: Mapping[str, Any], slot: Slot | None = None) -> Awaitable[Any]:
         """Run the operation and return its response.
 
         A large request is sent alone. So is one in a recorded trace, because a request has only one trace.
         """
         request = strict_json(fields)
         if len(request) > BYTES_MAX or _is_traced():
-            return await self._store.door.call(self._operation, request)
+            return self._store.door.call(self._operation, request)
         if len(self._waiting) == ENTRIES_MAX or self._waiting_bytes + len(request) > BYTES_MAX:
             self._flush()
         loop = asyncio.get_running_loop()
@@ -71,7 +75,7 @@ class Batcher:
         response = loop.create_future()
         self._waiting.append(Entry(Raw(request), response, slot))
         self._waiting_bytes += len(request)
-        return await response
+        return response
 
     async def close(self) -> None:
         """Cancel the requests that are still under way. Call this when no attempt waits for a response."""
@@ -80,9 +84,9 @@ class Batcher:
         if self._requests:
             await asyncio.wait(self._requests)
 
+    @abstractmethod
     async def _send(self, entries: list[Entry]) -> None:
-        """Send the entries and deliver their responses. Subclasses do this with one request if they can."""
-        await self._send_each(entries)
+        """Send the entries, in one request if possible, and deliver their responses."""
 
     async def _send_each(self, entries: list[Entry]) -> None:
         if len(entries) == 1:
@@ -95,10 +99,23 @@ class Batcher:
             outcome = await self._store.door.call(self._operation, bytes(entry.request))
         except Exception as error:
             outcome = error
-        _deliver([entry], [outcome])
+        self._deliver([entry], [outcome])
 
     async def _request(self, operation: str, **fields: Any) -> Any:
         return await self._store.door.call(operation, msgspec.json.encode(fields))
+
+    def _deliver(self, entries: Sequence[Entry], outcomes: Sequence[Any]) -> None:
+        """Give each entry its response, exception or problem document, if its attempt is still waiting."""
+        self._is_failing = isinstance(outcomes[0], TRANSIENT_ERRORS)
+        for entry, outcome in zip(entries, outcomes, strict=True):
+            if entry.response.done():
+                continue
+            if isinstance(outcome, dict):
+                entry.response.set_exception(errors.from_problem(outcome))
+            elif isinstance(outcome, Exception):
+                entry.response.set_exception(outcome)
+            else:
+                entry.response.set_result(outcome)
 
     def _flush_unless_busy(self) -> None:
         if len(self._recent) < IN_FLIGHT:
@@ -119,7 +136,7 @@ class Batcher:
         try:
             await self._send(entries)
         except TRANSIENT_ERRORS as error:  # each attempt retries for as long as its own lease allows
-            _deliver(entries, [error] * len(entries))
+            self._deliver(entries, [error] * len(entries))
         except Exception:
             await self._send_each(entries)
 
@@ -136,7 +153,6 @@ class HeartbeatBatcher(Batcher):
 
     def __init__(self, store: AsyncTessera) -> None:
         super().__init__(store, "heartbeat")
-        self._is_supported = True
 
     async def _send(self, entries: list[Entry]) -> None:
         if len(entries) == 1 or not self._is_supported:
@@ -147,7 +163,7 @@ class HeartbeatBatcher(Batcher):
         except UNKNOWN_OPERATION:
             self._is_supported = False
             raise
-        _deliver(entries, response.results)
+        self._deliver(entries, response.results)
 
 
 class Refill(Struct, frozen=True):
@@ -164,30 +180,23 @@ class ResultBatcher(Batcher):
     def __init__(self, store: AsyncTessera, refills: Callable[[list[Slot]], Refill | None]) -> None:
         super().__init__(store, "submit")
         self._refills = refills
-        self._is_supported = True
-        self._is_failing = False  # without this, tasks would pile up while only their results are refused
 
     async def _send(self, entries: list[Entry]) -> None:
-        may_claim = self._is_supported and not self._is_failing
+        may_claim = self._is_supported and not self._is_failing  # or results could pile up without limit
         refill = self._refills([each.slot for each in entries if each.slot]) if may_claim else None
         submits = [entry.request for entry in entries]
-        try:
-            if refill is not None:
-                await self._submit_and_claim(entries, submits, refill)
-            elif len(entries) > 1:
-                _deliver(entries, (await self._request("submit_batch", submits=submits)).results)
-            else:
-                _deliver(entries, [await self._store.door.call("submit", bytes(submits[0]))])
-        except TRANSIENT_ERRORS:
-            self._is_failing = True
-            raise
-        self._is_failing = False
+        if refill is not None:
+            await self._submit_and_claim(entries, submits, refill)
+        elif len(entries) > 1:
+            self._deliver(entries, (await self._request("submit_batch", submits=submits)).results)
+        else:
+            await self._send_each(entries)
 
     async def _submit_and_claim(self, entries: list[Entry], submits: list[Raw], refill: Refill) -> None:
         try:
             response = await self._request("submit_and_claim", submits=submits, **refill.fields)
             leases = with_values(response.leases)
-            _deliver(entries, response.results)
+            self._deliver(entries, response.results)
             await asyncio.sleep(0)  # the listener hears of these results first, and may stop the worker
         except BaseException as error:
             if isinstance(error, UNKNOWN_OPERATION):
@@ -195,19 +204,8 @@ class ResultBatcher(Batcher):
             refill.unanswered()
             raise
         refill.answered(leases)
-
-
-def _deliver(entries: Sequence[Entry], outcomes: Sequence[Any]) -> None:
-    """Give each entry its response, exception or problem document, unless its attempt has stopped waiting."""
-    for entry, outcome in zip(entries, outcomes, strict=True):
-        if entry.response.done():
-            continue
-        if isinstance(outcome, dict):
-            entry.response.set_exception(errors.from_problem(outcome))
-        elif isinstance(outcome, Exception):
-            entry.response.set_exception(outcome)
-        else:
-            entry.response.set_result(outcome)
+        for _ in range(ITERATIONS_PER_HANDLER):  # handlers that return immediately join the waiting results
+            await asyncio.sleep(0)
 
 
 def _is_traced() -> bool:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Final, TypeVar
 
@@ -15,6 +16,7 @@ from tessera.worker.held_lease import HeldLease
 from tessera.worker.outcomes import Stopped
 
 T = TypeVar("T")
+AnyEvent = TypeVar("AnyEvent", threading.Event, asyncio.Event)
 ANSWER_POLL_SECONDS: Final = 1.0  # interval between checks for an answer
 
 
@@ -43,8 +45,7 @@ class Context:
         self._loop = asyncio.get_running_loop()
         self._lost = False
         self._stopping = False
-        self._interrupted = threading.Event()
-        self._interrupted_on_loop = asyncio.Event()
+        self._waiters: list[threading.Event | asyncio.Event] = []  # set when the handler should stop
 
     @property
     def store(self) -> Tessera:
@@ -210,12 +211,25 @@ class Context:
             StaleLease: The lease was lost.
             Stopped: The worker is shutting down.
         """
-        self._interrupted.wait(seconds)
+        with self._waiting(threading.Event()) as interrupted:
+            interrupted.wait(seconds)
         self.check()
 
     async def told(self) -> None:
         """Wait, in an `async` handler, until the lease is lost or the worker starts shutting down."""
-        await self._interrupted_on_loop.wait()
+        with self._waiting(asyncio.Event()) as interrupted:
+            await interrupted.wait()
+
+    @contextmanager
+    def _waiting(self, event: AnyEvent) -> Iterator[AnyEvent]:
+        """Yield `event`, and set it when the handler should stop."""
+        self._waiters.append(event)  # before the check, because the event loop may interrupt in between
+        try:
+            if self._lost or self._stopping:
+                event.set()
+            yield event
+        finally:
+            self._waiters.remove(event)
 
     def _with_token(self, action: Callable[[int], T]) -> T:
         """Call `action` with the lease's fencing token.
@@ -263,5 +277,5 @@ class Context:
         self._interrupt()
 
     def _interrupt(self) -> None:
-        self._interrupted.set()
-        self._interrupted_on_loop.set()
+        for event in self._waiters.copy():
+            event.set()

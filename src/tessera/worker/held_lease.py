@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from enum import Enum
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from msgspec import Struct, structs
@@ -19,6 +20,7 @@ from tessera.worker.batches import TRANSIENT_ERRORS, Batcher
 from tessera.worker.free_slots import Slot
 from tessera.worker.lease_clock import StoreClock, deadline_us
 from tessera.worker.outcomes import Release
+from tessera.worker.shared_timer import SharedTimer
 
 HEARTBEAT_SECONDS_MIN: Final = 0.2
 HEARTBEAT_TIMEOUT_SECONDS_MIN: Final = 0.5
@@ -27,7 +29,7 @@ TRIES_MIN: Final = 5
 END_SECONDS_MIN: Final = 5.0  # minimum time allowed for ending a lease, even one that may have expired
 QUERY_SECONDS: Final = 2.0  # timeout for queries about the state of a lease
 WARN_AFTER_SECONDS: Final = 1.0  # delay before warning that the store has not accepted a result
-WARN_STEPS: Final = 10  # that delay is counted in steps, so that a blocked event loop uses up only one
+CHECKS_BEFORE_WARNING: Final = 10  # spread over that delay; a blocked event loop uses up only one
 PROGRESS_SECONDS: Final = 1.0  # minimum interval between heartbeats that carry progress
 T = TypeVar("T")
 log = logging.getLogger("tessera.worker")
@@ -54,6 +56,7 @@ class Link(Struct, frozen=True):
     heartbeats: Batcher
     runtime: Runtime
     clock: StoreClock
+    timer: SharedTimer
     on_submit_delayed: Callable[[models.Lease, float], None] = lambda lease, seconds: None
 
 
@@ -74,7 +77,9 @@ class HeldLease:
         self._runtime = link.runtime
         self._clock = link.clock
         self._deadline_us = deadline_us(link.clock, lease)
-        self._delay_timer: asyncio.TimerHandle | None = None
+        self._end_seconds = 0.0  # the time allowed for ending the lease
+        self._end_by = 0.0  # when that time is up, on the event loop's clock
+        self._checks = 0  # how often the request to end the lease was found unanswered
         self._retry_timeout: asyncio.Timeout | None = None
         self._is_submitting = False
         self._release_seconds: float | None = None
@@ -83,8 +88,8 @@ class HeldLease:
         self._has_progress = False  # reported since the last heartbeat was sent
         self._progress_sent_us = 0
         self.when_progressed: Callable[[], None] | None = None
-        self.when_renewed: Callable[[models.Lease], None] = lambda lease: None
-        self.shows_life: Callable[[], bool] = lambda: False  # True if the work was active since the last call
+        self.when_renewed: Callable[[models.Lease], None] | None = None
+        self.shows_life: Callable[[], bool] | None = None  # True if the work was active since the last call
         self._made_progress = False  # this process reported progress under the current lease
         self._last_progress_at: str | None = None  # of the report that justified the last renewal
         self._may_renew = True
@@ -146,11 +151,10 @@ class HeldLease:
         if renew:
             self._renewing_token = token
         request = {"task_id": self.lease.task_id, "fencing_token": token, **progress}
-        beat = self._link.heartbeats.call(request | {"renew": True} if renew else request)
         seconds = self.seconds_left + self._clock.uncertainty_seconds
         try:
             async with asyncio.timeout(max(HEARTBEAT_TIMEOUT_SECONDS_MIN, seconds)):
-                lease = await beat
+                lease = await self._link.heartbeats.call(request | {"renew": True} if renew else request)
         except (*TRANSIENT_ERRORS, TimeoutError):
             self._unsent_progress = progress | self._unsent_progress
             left = self.seconds_left
@@ -184,7 +188,8 @@ class HeldLease:
                 expires_at=lease.expires_at,
                 hard_expires_at=lease.hard_expires_at,
             )
-            self.when_renewed(self.lease)
+            if self.when_renewed is not None:
+                self.when_renewed(self.lease)
 
     async def _needs_renewal(self) -> bool:
         """Return True if the lease is about to reach its maximum duration and the work is still active.
@@ -195,7 +200,7 @@ class HeldLease:
         hard_left_us = self._clock.local_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()
         if hard_left_us > self.lease.heartbeat_seconds * SECOND_US:
             return False
-        if self.shows_life() or self._made_progress:
+        if (self.shows_life is not None and self.shows_life()) or self._made_progress:
             return True
         try:
             async with asyncio.timeout(min(QUERY_SECONDS, max(0.0, self.seconds_left / 2))):
@@ -211,23 +216,18 @@ class HeldLease:
         self._last_progress_at = progress.told_at
         return True
 
-    async def submit(self, ok: bool, output: Any, error: str | None) -> models.Receipt:
+    def submit(self, ok: bool, output: Any, error: str | None) -> Coroutine[Any, Any, models.Receipt]:
         """Submit the result with the idempotency key `TASK:TOKEN`, which `tessera submit` also uses."""
+        return self._end_lease(partial(self._send_result, ok, output, error))
+
+    def _send_result(self, ok: bool, output: Any, error: str | None, token: int) -> Awaitable[models.Receipt]:
         task_id = self.lease.task_id
-
-        def send(token: int) -> Awaitable[models.Receipt]:
-            request = {
-                "task_id": task_id,
-                "fencing_token": token,
-                "output": output,
-                "idempotency_key": f"{task_id}:{token}",
-                "ok": ok,
-                "error": error,
-            }
-            # A failure claims nothing: the listener may want to stop the worker when it hears of it.
-            return self._link.results.call(request, self._slot if ok else None)
-
-        return await self._end_lease(send)
+        key = f"{task_id}:{token}"
+        request = {"task_id": task_id, "fencing_token": token, "output": output, "idempotency_key": key}
+        if ok:
+            return self._link.results.call(request, self._slot)
+        # A failure claims nothing, because the listener may stop the worker when it hears of it.
+        return self._link.results.call(request | {"ok": False, "error": error})
 
     async def retry_at(self, receipt: models.Receipt) -> str | None:
         """Return the time (RFC 3339, UTC) at which a failed task will be retried.
@@ -300,9 +300,8 @@ class HeldLease:
         self._release_seconds = seconds
         if results:
             self._result_seconds = seconds
-        if self._retry_timeout is not None and (results or not self._is_submitting):
-            until = asyncio.get_running_loop().time() + seconds
-            self._retry_timeout.reschedule(min(until, self._retry_timeout.when() or until))
+        if results or not self._is_submitting:
+            self._end_by = min(self._end_by, asyncio.get_running_loop().time() + seconds)
 
     async def _end_lease(self, action: Callable[[int], Awaitable[T]], *, is_result: bool = True) -> T:
         """Run a request that ends the lease.
@@ -312,53 +311,54 @@ class HeldLease:
         """
         self._is_submitting = is_result
         limit = self._result_seconds if is_result else self._release_seconds
-        seconds = max(END_SECONDS_MIN, self.seconds_left) if limit is None else limit
-        if is_result:  # an unreleased lease just expires, so no result is at risk
-            self._warn_after(WARN_STEPS, seconds)
+        self._end_seconds = max(END_SECONDS_MIN, self.seconds_left) if limit is None else limit
+        self._end_by, self._checks = asyncio.get_running_loop().time() + self._end_seconds, 0
+        self._link.timer.schedule(self._check_delay, WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING)
         try:
-            async with asyncio.timeout(seconds) as self._retry_timeout:
+            async with asyncio.timeout(None) as self._retry_timeout:
                 return await self._retry(action)
         except TimeoutError:
             hurried = (self._result_seconds if is_result else self._release_seconds) is not None
             end = "the worker stopped" if hurried else "the lease expired"
             raise errors.Unavailable(f"the store did not respond before {end}", definite=False) from None
         finally:
-            if self._delay_timer is not None:
-                self._delay_timer.cancel()
+            self._link.timer.cancel(self._check_delay)
             self._retry_timeout = None
 
-    def _warn_after(self, steps: int, retry_seconds: float) -> None:
-        if steps:
-            self._delay_timer = asyncio.get_running_loop().call_later(
-                WARN_AFTER_SECONDS / WARN_STEPS, self._warn_after, steps - 1, retry_seconds
-            )
+    def _check_delay(self) -> None:
+        """Warn if a result is still not accepted, and give up on the request when its time is up."""
+        assert self._retry_timeout is not None
+        loop = asyncio.get_running_loop()
+        self._checks += 1
+        # An unreleased lease just expires, so no result is at risk.
+        if self._checks == CHECKS_BEFORE_WARNING and self._is_submitting:
+            loop.call_soon(self._link.on_submit_delayed, self.lease, self._end_seconds)
+        if loop.time() >= self._end_by:
+            self._retry_timeout.reschedule(self._end_by)
         else:
-            self._link.on_submit_delayed(self.lease, retry_seconds)
+            self._link.timer.schedule(self._check_delay, WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING)
 
     async def _retry(self, action: Callable[[int], Awaitable[T]]) -> T:
-        tried = 0
-        while True:
-            tried += 1
-            try:
-                return await self._with_token(action)
-            except TRANSIENT_ERRORS as error:
-                if tried >= TRIES_MIN and self.seconds_left <= 0:
-                    raise
-                pause = error.retry_after or RETRY_SECONDS
-            await asyncio.sleep(pause * self._runtime.uniform(0.5, 1.0))
-
-    async def _with_token(self, action: Callable[[int], Awaitable[T]]) -> T:
-        """Call `action` with the lease's fencing token.
+        """Call `action` with the lease's fencing token, until the store responds.
 
         If the response to a renewal was lost, the store has issued a new token that this worker does not
         know, and `action` raises `StaleLease`. In that case, repeat the renewal to get the new token, and
         call `action` again.
         """
-        token = self.lease.fencing_token
-        try:
-            return await action(token)
-        except errors.StaleLease:
-            if self._renewing_token != token:
-                raise
-            self._update(await self._store.heartbeat(self.lease.task_id, token, renew=True))
-            return await action(self.lease.fencing_token)
+        tried = 0
+        while True:
+            tried += 1
+            token = self.lease.fencing_token
+            try:
+                try:
+                    return await action(token)
+                except errors.StaleLease:
+                    if self._renewing_token != token:
+                        raise
+                    self._update(await self._store.heartbeat(self.lease.task_id, token, renew=True))
+                    return await action(self.lease.fencing_token)
+            except TRANSIENT_ERRORS as error:
+                if tried >= TRIES_MIN and self.seconds_left <= 0:
+                    raise
+                pause = error.retry_after or RETRY_SECONDS
+            await asyncio.sleep(pause * self._runtime.uniform(0.5, 1.0))

@@ -67,6 +67,8 @@ class Log:
     def settled(self, report: Report) -> None:
         """Log one line per attempt, as a warning if the attempt failed or the lease was lost."""
         good = report.word not in (FAILED, LOST)
+        if good and not log.isEnabledFor(logging.INFO):
+            return
         lease = report.lease
         why = f": {report.why}" if report.why else ""
         log.log(

@@ -9,8 +9,8 @@ import asyncio
 import contextvars
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
-from contextlib import contextmanager, suppress
-from functools import partial
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import cache, partial
 from importlib import import_module
 from typing import Any, Final, TypeVar
 
@@ -20,17 +20,17 @@ from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.trace_context import carrying
+from tessera.core.trace_context import carrying, current
 from tessera.library import Tessera
 from tessera.queue.models import Empty, Lease, Leases, QueueCounts
-from tessera.worker.attempt import Attempt, Handler
+from tessera.worker.attempt import Attempt, Handler, is_async
 from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher
 from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot, Slots
-from tessera.worker.heartbeat_timer import HeartbeatTimer
 from tessera.worker.held_lease import HeldLease, Link
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.reports import Listener, Log, Report
+from tessera.worker.shared_timer import SharedTimer
 from tessera.worker.store_access import task_ready
 
 RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_after`
@@ -80,6 +80,7 @@ class WorkerRun:
         self._async_store = async_store
         self._waits = waits and settings.wait_seconds > 0 and not (settings.drain or settings.claim_once)
         self._handlers = handlers
+        self._is_async = cache(lambda kind: is_async(handlers[kind]))
         self._kinds = None if ANY in handlers else sorted(handlers)
         self._listener = listener
         self._runtime = runtime
@@ -93,10 +94,10 @@ class WorkerRun:
         self._error: BaseException | None = None
         self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
         self._is_single = settings.once or settings.claim_once
-        self._timer = HeartbeatTimer()
+        self._timer = SharedTimer()
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
         results, heartbeats = ResultBatcher(async_store, self._refill), HeartbeatBatcher(async_store)
-        self._link = Link(async_store, results, heartbeats, runtime, self._clock, on_delay)
+        self._link = Link(async_store, results, heartbeats, runtime, self._clock, self._timer, on_delay)
 
     async def work(self, slots: int) -> Report | None:
         """Process up to `slots` tasks at a time, until the run ends. Return the last attempt's report."""
@@ -364,14 +365,14 @@ class WorkerRun:
     async def _process(self, lease: Lease, slot: Slot) -> None:
         """Run an attempt and report it. After an error, which stops the run, the slot is not freed."""
         held = HeldLease(self._link, lease, slot)
-        handler = self._handlers.get(lease.kind) or self._handlers[ANY]
+        kind = lease.kind if lease.kind in self._handlers else ANY
         with _in_trace(lease) as span:
-            attempt = Attempt(handler, held, Context(self._store, held), self._timer, self._runtime)
+            attempt = Attempt(held, Context(self._store, held), self._timer, self._runtime)
             self._attempts.add(attempt)
             if self._stopping.is_set():
                 attempt.stop()
             try:
-                self._last = report = await attempt.run()
+                self._last = report = await attempt.run(self._handlers[kind], self._is_async(kind))
             finally:
                 self._attempts.discard(attempt)
             if span is not None:
@@ -388,12 +389,14 @@ async def _wait(event: asyncio.Event, seconds: float) -> None:
             await event.wait()
 
 
-@contextmanager
-def _in_trace(lease: Lease) -> Iterator[Any]:
+def _in_trace(lease: Lease) -> AbstractContextManager[Any]:
     """Enter the task's trace context, and open a span if the application uses OpenTelemetry."""
-    with carrying(lease.traceparent):
-        if "opentelemetry.trace" not in sys.modules:
-            yield None
-        else:
-            with import_module("tessera.worker.otel_spans").attempt_span(lease) as span:
-                yield span
+    if "opentelemetry.trace" in sys.modules:
+        return _in_span(lease)
+    return nullcontext() if lease.traceparent == current() else carrying(lease.traceparent)
+
+
+@contextmanager
+def _in_span(lease: Lease) -> Iterator[Any]:
+    with carrying(lease.traceparent), import_module("tessera.worker.otel_spans").attempt_span(lease) as span:
+        yield span

@@ -32,7 +32,8 @@ class Worker:
     """A worker that claims tasks from one or more queues and runs a handler for each.
 
     A handler is called with the `Lease` and a `Context`. An `async` handler runs on the worker's event loop.
-    A synchronous handler runs in its own thread. The worker sends heartbeats while the handler runs.
+    A synchronous handler runs in its own thread. The worker sends heartbeats while the handler runs. Claims,
+    results and heartbeats that are ready at the same time share a request.
 
     When the handler ends:
 
@@ -142,6 +143,9 @@ class Worker:
 
     def ask_before_claims(self, seconds_to_wait: MayClaim) -> None:
         """Set a callback that is awaited before each claim and can delay or restrict the claim.
+
+        The worker then claims one task at a time for each of its `parallel` slots, and only after the slot's
+        previous task was reported.
 
         Args:
             seconds_to_wait: An async function without arguments. If it returns 0, the claim proceeds. If it

@@ -31,6 +31,7 @@ def assert_consistent(deployment: Deployment) -> None:
         _check_tasks_done(store, deployment)
         _check_unique_leases(deployment)
         _check_receipts(store, deployment)
+        _check_batching(deployment)
         _check_event_reader(store, deployment)
         _check_tallies(store, deployment)
         bench = Bench(OpenStoreBackend(store), "storm")
@@ -71,6 +72,11 @@ def _check_receipts(store: Tessera, deployment: Deployment) -> None:
         (result,) = [result for result in store.results(task_id) if result.fencing_token == token]
         assert (result.ok, result.sha256) == (ok, sha256)
         assert sha256 == receipt(task_id, token, ok, result.output, result.error)
+
+
+def _check_batching(deployment: Deployment) -> None:
+    """Check that the run included requests with several results and a claim."""
+    assert any(size != 1 for sizes in deployment.journal_entries("batch") for size in sizes)
 
 
 def _check_event_reader(store: Tessera, deployment: Deployment) -> None:

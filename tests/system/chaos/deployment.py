@@ -89,8 +89,10 @@ class Deployment:
         self._background = [BackgroundLoop(self._produce), BackgroundLoop(self._follow)]
 
     def add_worker(self) -> None:
-        """Start one more worker."""
-        self.workers.append(Worker(f"worker-{next(self._names)}", self.nodes, self._directory))
+        """Start one more worker. Half of them use `tessera.Worker`; the others fail over between nodes."""
+        batches = 2 * sum(worker.batches for worker in self.workers) < len(self.workers)
+        name = f"worker-{next(self._names)}"
+        self.workers.append(Worker(name, self.nodes, self._directory, batches=batches))
 
     def kill_worker(self, worker: Worker) -> None:
         """Kill a worker, keeping its journal for the final checks."""

@@ -89,9 +89,10 @@ class Node:
 
 
 class Worker:
-    """A worker process that uses any available node and records its responses in a journal."""
+    """A worker process that records its responses in a journal."""
 
-    def __init__(self, name: str, nodes: list[Node], directory: Path) -> None:
+    def __init__(self, name: str, nodes: list[Node], directory: Path, *, batches: bool) -> None:
+        self.batches = batches
         self.entries: list[dict[str, Any]] = []
         self._journal = directory / f"{name}.journal"
         self._journal.touch()
@@ -102,7 +103,7 @@ class Worker:
                 [
                     sys.executable,
                     "-m",
-                    "tests.system.chaos.worker",
+                    "tests.system.chaos." + ("batching_worker" if batches else "worker"),
                     name,
                     str(self._journal),
                     *(node.url for node in nodes),

@@ -1,0 +1,66 @@
+"""One timer for all of a worker's leases. Most tasks end before anything is due for them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+from time import monotonic
+from typing import Final
+
+EARLY_PART: Final = 0.25  # of its delay, by which a call may be early in order to happen with others
+TICK_SECONDS_MIN: Final = 0.02  # between two searches for due calls
+Callback = Callable[[], None]
+
+
+class SharedTimer:
+    """Calls functions when they are due, along with those that are nearly due.
+
+    Heartbeats therefore become aligned and share a request.
+    """
+
+    def __init__(self) -> None:
+        self._times: dict[Callback, tuple[float, float]] = {}  # the earliest and the latest
+        self._timer: asyncio.TimerHandle | None = None
+        self._next_tick = inf
+        self._last_tick = -inf
+
+    def schedule(self, callback: Callback, seconds: float) -> None:
+        """Call `callback` once, after `seconds` or a little earlier."""
+        due = monotonic() + seconds
+        self._times[callback] = due - seconds * EARLY_PART, due
+        if due < self._next_tick:
+            self._tick_at(due)
+
+    def hasten(self, callback: Callback, seconds: float) -> None:
+        """Call `callback` after `seconds`, if it is scheduled for a later time."""
+        if callback in self._times:
+            earliest, latest = self._times[callback]
+            due = monotonic() + seconds
+            self._times[callback] = min(earliest, due), min(latest, due)
+            if due < self._next_tick:
+                self._tick_at(due)
+
+    def cancel(self, callback: Callback) -> None:
+        """Do not call `callback`."""
+        self._times.pop(callback, None)
+
+    def close(self) -> None:
+        """Stop the timer."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _tick_at(self, due: float) -> None:
+        self.close()
+        self._next_tick = due
+        delay = max(due, self._last_tick + TICK_SECONDS_MIN) - monotonic()
+        self._timer = asyncio.get_running_loop().call_later(delay, self._tick)
+
+    def _tick(self) -> None:
+        self._last_tick = now = max(monotonic(), self._next_tick)
+        self._next_tick = inf
+        for callback in [callback for callback, (earliest, _) in self._times.items() if earliest <= now]:
+            del self._times[callback]
+            callback()
+        if self._times:
+            self._tick_at(min(latest for _, latest in self._times.values()))
