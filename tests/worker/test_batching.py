@@ -15,7 +15,7 @@ import pytest
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.trace_context import current
 from tessera.library import Door, Tessera
-from tessera.worker import Worker
+from tessera.worker import Context, Worker
 from tests.worker.conftest import RecordingListener
 
 TIMEOUT_SECONDS = 20
@@ -194,6 +194,7 @@ def test_heartbeats_travel_together(store, tap, is_older, caplog, monkeypatch) -
     """Invalid progress costs no lease. An older service is asked for each new operation once, silently."""
     monkeypatch.setattr("tessera.worker.held_lease.PROGRESS_SECONDS", 0)
     ids, worker, together = enqueue(store, 10), tap.worker(5), asyncio.Barrier(5)
+    running: list[Context] = []
 
     def refuse(verb: str, send: Callable[[], Any]) -> Any:
         if is_older and verb in ("heartbeat_batch", "submit_and_claim"):
@@ -202,8 +203,10 @@ def test_heartbeats_travel_together(store, tap, is_older, caplog, monkeypatch) -
 
     @worker.handles()
     async def work(lease, context):
-        await together.wait()
-        context.progress("half", 7 if lease.task_id == ids[5] else 0.5)
+        running.append(context)
+        if len(running) % 5 == 0:
+            for each in running[-5:]:
+                each.progress("half", 7 if each.lease.task_id == ids[5] else 0.5)
         while not (caplog.records if lease.task_id == ids[5] else store.handover(lease.task_id).progress):
             await asyncio.sleep(0.005)
         await together.wait()
