@@ -33,8 +33,8 @@ WAKE_SECONDS_MAX: Final = 0.25
 class ThreadedTransport:
     """An async adapter that runs a synchronous transport's operations in a thread pool."""
 
-    def __init__(self, door: Door, threads: ThreadPoolExecutor) -> None:
-        self._transport = door
+    def __init__(self, transport: Door, threads: ThreadPoolExecutor) -> None:
+        self._transport = transport
         self._threads = threads
 
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
@@ -54,12 +54,12 @@ class ThreadedTransport:
 class LoopTransport(ThreadedTransport):
     """An async adapter for a store that is open in this process. Its writes do not occupy a thread each."""
 
-    def __init__(self, door: LocalTransport, threads: ThreadPoolExecutor, writes: LoopWrites) -> None:
-        super().__init__(door, threads)
-        self._local = door
+    def __init__(self, transport: LocalTransport, threads: ThreadPoolExecutor, writes: LoopWrites) -> None:
+        super().__init__(transport, threads)
+        self._local = transport
         self._writes = writes
         # The caller is safe to keep, because every transaction checks that its key is still valid.
-        self._caller: Caller | None = None if door.has_key else door.caller()
+        self._caller: Caller | None = None if transport.has_key else transport.caller()
         self._woken_at = 0.0  # the loop's time when `task_ready` last returned
         self._wake_seconds = 0.0  # the interval until it may return again
 
@@ -117,11 +117,13 @@ def async_view(store: Tessera) -> tuple[AsyncTessera, bool]:
     Call this on the event loop that will use the wrapper. The caller must close the wrapper. That leaves
     the original store open.
     """
-    door = store.door
-    if isinstance(door, HttpTransport):
-        return AsyncTessera(async_transport(door.wire, door.retry_policy, door.runtime)), True
+    transport = store.door
+    if isinstance(transport, HttpTransport):
+        return AsyncTessera(async_transport(transport.wire, transport.retry_policy, transport.runtime)), True
     threads = ThreadPoolExecutor(THREADS, thread_name_prefix="tessera-worker-store")
     # Not `isinstance`: the loop would bypass a subclass's `call`.
-    if type(door) is LocalTransport and (writes := door.on_loop(asyncio.get_running_loop(), threads)):
-        return AsyncTessera(LoopTransport(door, threads, writes)), False
-    return AsyncTessera(ThreadedTransport(door, threads)), False
+    if type(transport) is LocalTransport and (
+        writes := transport.on_loop(asyncio.get_running_loop(), threads)
+    ):
+        return AsyncTessera(LoopTransport(transport, threads, writes)), False
+    return AsyncTessera(ThreadedTransport(transport, threads)), False
