@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.trace_context import current
@@ -134,6 +135,19 @@ def test_lost_responses_lose_no_lease_and_no_result(store, tap) -> None:
     assert calls["submit_and_claim"]
     assert tap.words() == {"done": 30}
     assert {store.task(task_id).attempts for task_id in ids} == {1}
+
+
+def test_an_unserved_claim_is_repeated_with_its_key(store, tap) -> None:
+    """A response that asks for a separate claim may belong to a retry whose first request leased tasks."""
+    ids, worker = enqueue(store, 3), tap.worker(1)
+    tap.around = lambda verb, send: (
+        replace(send(), leases=[], retry_after_seconds=0) if verb == "submit_and_claim" else send()
+    )
+    worker.handles()(echo)
+    tap.listener.settled = lambda report: report.lease.task_id == ids[-1] and worker.finish()
+    worker.run()
+
+    assert [store.task(task_id).state for task_id in ids] == ["done"] * 3
 
 
 def test_stopping_worker_releases_the_leases_of_a_lost_response(store, tap) -> None:

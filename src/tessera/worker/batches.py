@@ -171,7 +171,7 @@ class Refill(Struct, frozen=True):
 
     fields: Mapping[str, Any]
     answered: Callable[[list[Lease]], None]
-    unanswered: Callable[[], None]  # the request failed, but it may have leased tasks
+    unanswered: Callable[[], None]  # the request failed, or the store did not serve its claim
 
 
 class ResultBatcher(Batcher):
@@ -203,6 +203,9 @@ class ResultBatcher(Batcher):
                 self._is_supported = False
             refill.unanswered()
             raise
+        if not leases and response.retry_after_seconds == 0:
+            refill.unanswered()
+            return
         refill.answered(leases)
         for _ in range(ITERATIONS_PER_HANDLER):  # handlers that return immediately join the waiting results
             await asyncio.sleep(0)

@@ -301,7 +301,7 @@ class WorkerRun:
         slots.give_back(limit - len(leases), found_nothing=True)
 
     async def _repeat_claim(self, key: str, limit: int, answered: Callable[[list[Lease]], None]) -> None:
-        """Repeat the claim of a failed `submit_and_claim`, to get the leases that it may have obtained."""
+        """Repeat the claim of a `submit_and_claim`, with its key because it may have obtained leases."""
         while not self._stopping.is_set():
             claim = self._claim(self._settings.queues, key, 0, limit)
             try:
