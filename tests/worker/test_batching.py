@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+import tessera
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.trace_context import current
 from tessera.library import Door, Tessera
@@ -63,6 +64,33 @@ def enqueue(store: Tessera, count: int, **fields: Any) -> list[str]:
 async def echo(lease, context) -> int:
     """Return the task's number."""
     return lease.brief["n"]
+
+
+def test_a_batch_has_at_most_half_of_the_slots(store, tap) -> None:
+    enqueue(store, 40)
+    worker, together = tap.worker(40), asyncio.Barrier(40)
+
+    @worker.handles()
+    async def finish_together(lease, context):
+        await together.wait()
+
+    worker.run(drain=True)
+    assert [len(request["submits"]) for request in tap.sent("submit_and_claim")] == [20, 20]
+
+
+def test_overlapping_batches_on_postgres_run_each_task_once(store_dsn) -> None:
+    with tessera.open(store_dsn) as store:
+        store.define_queue("q")
+        task_ids, seen = enqueue(store, 400), []
+        worker = Worker("q", store, parallel=64)
+
+        @worker.handles()
+        async def record(lease, context):
+            seen.append(lease.task_id)
+
+        worker.run(drain=True)
+        assert sorted(seen) == sorted(task_ids)
+        assert store.counts(recount=True).agree
 
 
 def test_tasks_share_requests_within_the_limits(store, tap) -> None:

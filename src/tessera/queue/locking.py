@@ -40,6 +40,7 @@ def _add_locks(locks: Locks, operation: str, request: Any) -> None:
 POSTGRES = Hints(
     pools=_POOLS | dict.fromkeys(("release", "park", "split"), "holding"),
     locks=(_add_locks,),
+    sizes={"submit_and_claim": lambda request: len(request.submits)},
     locked_rows=(TaskRow, NamedTask, Descendant),
     skip_locked=_CANDIDATES | {"lapsed_in_queue", "due_in_queue", "expired_in_queue"},
     skip_checks=_SKIP_CHECKS,

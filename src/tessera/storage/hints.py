@@ -78,6 +78,8 @@ class Hints(Struct, frozen=True):
 
     # PostgreSQL: functions that add the locks for an operation's name and request.
     locks: tuple[Callable[[Locks, str, Any], None], ...] = ()
+    # PostgreSQL: by operation name, a function that returns the number of entries in a request.
+    sizes: Mapping[str, Callable[[Any], int]] = {}
     # PostgreSQL: row types that may be used only while the task with their `serial` is locked.
     locked_rows: tuple[type[Row], ...] = ()
     # PostgreSQL: statements that lock the tasks they return and skip tasks locked by other transactions.

@@ -39,6 +39,7 @@ class Job:
         "answer",
         "args",
         "backlog",
+        "is_large",
         "low_priority",
         "number",
         "outcome",
@@ -60,6 +61,7 @@ class Job:
         self.provisional = getattr(verb, "provisional", False)
         self.low_priority = getattr(verb, "low_priority", False)
         self.urgent = getattr(verb, "urgent", False)
+        self.is_large = False  # on PostgreSQL, the job runs beside others instead of in their transaction
         self.number = 0  # the commit that must be on disk before the outcome is delivered
         self.overdue_processed = 0
         self.backlog: Backlog | None = None  # set between the operation's transactions

@@ -51,6 +51,7 @@ class Batcher(ABC):
     def __init__(self, store: AsyncTessera, operation: str) -> None:
         self._store = store
         self._operation = operation
+        self.entries_max = ENTRIES_MAX
         self._context = contextvars.copy_context()  # a batch belongs to no attempt's trace
         self._is_supported = True  # False if the service is too old for the subclass's batch operation
         self._is_failing = False  # the last request found the store unavailable
@@ -67,7 +68,7 @@ class Batcher(ABC):
         request = strict_json(fields)
         if len(request) > BYTES_MAX or _is_traced():
             return self._store.door.call(self._operation, request)
-        if len(self._waiting) == ENTRIES_MAX or self._waiting_bytes + len(request) > BYTES_MAX:
+        if len(self._waiting) >= self.entries_max or self._waiting_bytes + len(request) > BYTES_MAX:
             self._flush()
         loop = asyncio.get_running_loop()
         if not self._waiting:

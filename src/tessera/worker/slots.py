@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import LARGE_BATCH_MIN, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying, current
 from tessera.library import Tessera
@@ -103,6 +103,8 @@ class WorkerRun:
         """Process up to `slots` tasks at a time, until the run ends. Return the last attempt's report."""
         sizes = [1] if self._is_single else [slots] if self._may_claim is None else [1] * slots
         self._dispatched = [Slots(size) for size in sizes]
+        if slots >= 2 * LARGE_BATCH_MIN:  # the store works on one half while the worker handles the other
+            self._link.results.entries_max = min(self._link.results.entries_max, (slots + 1) // 2)
         self._spawn(self._begin())
         try:
             await self._until_done()

@@ -9,6 +9,7 @@ from typing import Any
 
 import psycopg
 
+from tessera.core.limits import LARGE_BATCH_MIN
 from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, StoreStarting, Verb
@@ -72,6 +73,12 @@ class PostgresEngine(RemoteEngine):
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._database = _opened(url, runtime)
         super().__init__(_Backend(self._database, answer), notifies=True)
+
+    def add(self, job: Job) -> None:
+        """Queue a job. Two large batches run concurrently, so that the server and this process both work."""
+        if (size := self._database.hints.sizes.get(name_of(job.verb))) is not None:
+            job.is_large = size(job.args[-1]) >= LARGE_BATCH_MIN
+        super().add(job)
 
 
 class PostgresLoopEngine(RemoteLoopEngine):

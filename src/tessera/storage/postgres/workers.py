@@ -70,7 +70,7 @@ class WorkerPool:
             job.until = now + DATABASE_WAIT_SECONDS_MAX * SECOND_US
             self._queue.append(job)
             if self._has_standby:
-                if len(self._queue) == POSTGRES_BACKLOG_THRESHOLD:
+                if job.is_large or len(self._queue) == POSTGRES_BACKLOG_THRESHOLD:
                     self._many.notify()
             elif self._idle:
                 self._changed.notify()
@@ -156,7 +156,7 @@ class WorkerPool:
         already connected and can take the jobs.
         """
         with self._changed:
-            while not (self._queue and (self._working == 0 or self._is_late())):
+            while not (self._queue and (self._has_room() or self._is_late())):
                 if not self._queue or self._has_standby:
                     if self._closed and not self._queue:
                         return None
@@ -168,7 +168,14 @@ class WorkerPool:
                 return []
             self._working += 1
             self._turn += 1
-            return [self._queue.popleft() for _ in range(min(len(self._queue), POSTGRES_BATCH_MAX))]
+            jobs = [self._queue.popleft()]
+            while self._queue and len(jobs) < POSTGRES_BATCH_MAX and not jobs[-1].is_large:
+                jobs.append(self._queue.popleft())
+            return jobs
+
+    def _has_room(self) -> bool:
+        """Return True if the next job need not wait for the jobs that are running."""
+        return self._working == 0 or (self._working == 1 and self._queue[0].is_large)
 
     def _is_late(self) -> bool:
         """Wait briefly, then return True if this thread should start taking jobs.
@@ -183,6 +190,8 @@ class WorkerPool:
         in_time = self._many.wait(LATE_SECONDS)
         self._has_standby = False
         late = not in_time and turn == self._turn
+        if self._queue and self._queue[0].is_large:  # a third claim would find its candidates locked
+            return self._has_room()
         return bool(self._queue) and (
             late or len(self._queue) >= POSTGRES_BACKLOG_THRESHOLD or self._working == 0
         )
