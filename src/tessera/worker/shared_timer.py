@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import cached_property
 from math import inf
-from time import monotonic
 from typing import Final
 
 EARLY_PART: Final = 0.25  # of its delay, by which a call may be early in order to happen with others
@@ -25,9 +25,13 @@ class SharedTimer:
         self._next_tick = inf
         self._last_tick = -inf
 
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        return asyncio.get_running_loop()
+
     def schedule(self, callback: Callback, seconds: float) -> None:
         """Call `callback` once, after `seconds` or a little earlier."""
-        due = monotonic() + seconds
+        due = self._loop.time() + seconds
         self._times[callback] = due - seconds * EARLY_PART, due
         if due < self._next_tick:
             self._tick_at(due)
@@ -36,7 +40,7 @@ class SharedTimer:
         """Call `callback` after `seconds`, if it is scheduled for a later time."""
         if callback in self._times:
             earliest, latest = self._times[callback]
-            due = monotonic() + seconds
+            due = self._loop.time() + seconds
             self._times[callback] = min(earliest, due), min(latest, due)
             if due < self._next_tick:
                 self._tick_at(due)
@@ -53,11 +57,11 @@ class SharedTimer:
     def _tick_at(self, due: float) -> None:
         self.close()
         self._next_tick = due
-        delay = max(due, self._last_tick + TICK_SECONDS_MIN) - monotonic()
-        self._timer = asyncio.get_running_loop().call_later(delay, self._tick)
+        delay = max(due, self._last_tick + TICK_SECONDS_MIN) - self._loop.time()
+        self._timer = self._loop.call_later(delay, self._tick)
 
     def _tick(self) -> None:
-        self._last_tick = now = max(monotonic(), self._next_tick)
+        self._last_tick = now = max(self._loop.time(), self._next_tick)
         self._next_tick = inf
         for callback in [callback for callback, (earliest, _) in self._times.items() if earliest <= now]:
             del self._times[callback]
