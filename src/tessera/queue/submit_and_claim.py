@@ -27,7 +27,7 @@ Claims = list[tuple[Caller, ClaimBatch]]
 
 
 class BehindWaitingClaims(SubmitAndClaim, frozen=True):
-    """A request whose claim must leave the tasks and slots that its submits free to long-polling claims."""
+    """A request whose claim must leave the tasks and slots that its submits free to waiting claims."""
 
 
 def without_claim(request: SubmitAndClaim) -> SubmitAndClaim:

@@ -172,7 +172,7 @@ class Refill(Struct, frozen=True):
 
     fields: Mapping[str, Any]
     answered: Callable[[list[Lease]], None]
-    unanswered: Callable[[], None]  # the request failed, or the store did not serve its claim
+    unanswered: Callable[[], None]  # sends the claim alone, if no request has served it
 
 
 class ResultBatcher(Batcher):

@@ -50,6 +50,11 @@ class Slot:
     def __init__(self, slots: Slots) -> None:
         self._slots: Slots | None = slots
 
+    @property
+    def is_beside_free_slots(self) -> bool:
+        """True if the attempt still has its slot, and the dispatcher is trying to fill others."""
+        return self._slots is not None and self._slots.free > 0
+
     def pass_on(self) -> bool:
         """Give the slot to the caller. Return False if the attempt no longer has it."""
         slots, self._slots = self._slots, None

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
-from tessera.core.limits import LARGE_BATCH_MIN, SECOND_US
+from tessera.core.limits import CLAIMS_PER_BATCH_MAX, LARGE_BATCH_MIN, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying, current
 from tessera.library import Tessera
@@ -89,6 +89,7 @@ class WorkerRun:
         self._attempts: set[Attempt] = set()
         self._last: Report | None = None
         self._dispatched: list[Slots] = []  # each dispatcher's slots
+        self._vacated: list[Slot] = []  # waiting for `_claim_beside_poll`
         self._tasks: set[asyncio.Task[None]] = set()
         self._all_done = asyncio.Event()
         self._error: BaseException | None = None
@@ -303,7 +304,7 @@ class WorkerRun:
         slots.give_back(limit - len(leases), found_nothing=True)
 
     async def _repeat_claim(self, key: str, limit: int, answered: Callable[[list[Lease]], None]) -> None:
-        """Repeat the claim of a `submit_and_claim`, with its key because it may have obtained leases."""
+        """Send a refill's claim alone, with its key because a `submit_and_claim` may have obtained leases."""
         while not self._stopping.is_set():
             claim = self._claim(self._settings.queues, key, 0, limit)
             try:
@@ -382,7 +383,20 @@ class WorkerRun:
         self._listener.settled(report)
         if attempt.unfit is not None:
             raise attempt.unfit
+        if self._waits and slot.is_beside_free_slots:
+            await self._claim_beside_poll(slot)
         slot.free()
+
+    async def _claim_beside_poll(self, slot: Slot) -> None:
+        """Claim a task for a slot that became vacant during the dispatcher's long poll.
+
+        The attempt may have made room under a limit, which a long poll notices only when the service retries.
+        """
+        self._vacated.append(slot)
+        await asyncio.sleep(0)  # the other attempts of a batch share the claim
+        vacated, self._vacated = self._vacated[:CLAIMS_PER_BATCH_MAX], self._vacated[CLAIMS_PER_BATCH_MAX:]
+        if (refill := self._refill(vacated)) is not None:
+            refill.unanswered()
 
 
 async def _wait(event: asyncio.Event, seconds: float) -> None:

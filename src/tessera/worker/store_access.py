@@ -12,6 +12,8 @@ from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, BinaryIO, Final
 
+from msgspec import structs
+
 from tessera.access.grants import Caller
 from tessera.app import LocalTransport, decode_operation
 from tessera.client import AsyncTessera
@@ -19,7 +21,8 @@ from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
 from tessera.library import Door, Tessera
 from tessera.queue import waitable
-from tessera.queue.models import Empty
+from tessera.queue.models import Empty, SubmitAndClaim
+from tessera.queue.submit_and_claim import BehindWaitingClaims
 from tessera.storage.port import LoopWrites
 from tessera.surface import SURFACE
 
@@ -73,6 +76,8 @@ class LoopTransport(ThreadedTransport):
         run, request = decode_operation(verb, ask)
         if waitable.seconds(request):
             return await super().call(verb, ask, body)
+        if isinstance(request, SubmitAndClaim):  # other workers may be waiting, and nothing records that
+            request = BehindWaitingClaims(*structs.astuple(request))
         if verb not in CLAIMS:
             return await self._writes.submit(run, self._caller, request)
         self._writes.forget_changes()
