@@ -67,7 +67,8 @@ def tab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tab]:
 @pytest.mark.parametrize(
     ("typed", "added"),
     [
-        ("tessera hear", "tbeat "),
+        ("tessera hear", "tbeat"),
+        ("tessera heartbeat-", "batch "),
         ("tessera claim --wor", "ker "),
         ("tessera claim ", "mail "),
         ("true | A=1 tessera claim ", "mail "),

@@ -16,7 +16,7 @@ from tests.service.running import RunningService, serving
 
 SYNC_MS = 200
 CONNECTIONS = 500
-SECONDS = 5.0
+SECONDS = 12.0  # for enough samples: each takes a whole number of syncs, and a few take three or four
 DEADLINE_SECONDS = 3.0
 
 
