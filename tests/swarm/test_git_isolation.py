@@ -208,7 +208,7 @@ def test_invalid_commits_are_dropped_and_their_files_are_kept(project: Project, 
     repository, worktree = begin(project)
     shell(worktree, f"own=$(git rev-parse --git-dir); echo one > a; echo two > b; {COMMIT} Own; {damage}")
 
-    with pytest.raises(GitError, match="dropped the worktree's new commits"):
+    with pytest.raises(GitError, match="the worktree's new commits are invalid"):
         worktree.head()
     repository.worktrees.remove(worktree, "Saved", lambda: None)
 

@@ -1,4 +1,4 @@
-"""What the lander, the command line and the web UI share about a code review: its diff and its verdicts.
+"""Code review diffs and verdicts, shared by the merge worker, the command line and the web UI.
 
 Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
 """

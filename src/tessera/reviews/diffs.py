@@ -43,7 +43,10 @@ class Line(NamedTuple):
 
     @property
     def number(self) -> int | None:
-        """The number by which a comment names the line: in the new file or, negated, in the old one."""
+        """The line number that a review comment uses to refer to this line.
+
+        This is the number in the new file. For a removed line, it is the number in the old file, negated.
+        """
         return self.new or (self.old and -self.old)
 
     @property
@@ -67,7 +70,7 @@ class File(Struct, frozen=True, omit_defaults=True):
 
     @property
     def remarks(self) -> list[str]:
-        """What the lines do not show, such as a rename or a change of mode."""
+        """Notes about the file that its hunks do not show, such as a rename or a mode change."""
         old, new = (_MODES.get(mode, mode) for mode in (self.old_mode, self.new_mode))
         remarks = [f"renamed from {self.old_path}"] if self.old_path else []
         if self.old_mode == _NO_MODE:
@@ -114,7 +117,7 @@ class Diff(Struct, frozen=True):
 
     @property
     def truncation(self) -> str:
-        """A sentence about what was dropped, or an empty string if the diff is complete."""
+        """A sentence that says how many files were cut from the diff. Empty if the diff is complete."""
         hidden = self.file_count - sum(not file.is_omitted for file in self.files)
         unlisted = self.file_count - len(self.files)
         if not hidden:
@@ -142,9 +145,9 @@ class Diff(Struct, frozen=True):
 
 
 def parse(output: bytes) -> Diff:
-    """Parse the output of `git diff-tree` with `GIT_OPTIONS`.
+    """Parse the output of `git diff-tree --raw --patch`, run with the options in `GIT_OPTIONS`.
 
-    Names and modes come from the raw part, in which git quotes nothing.
+    File names and modes are read from the `--raw` listing, where git does not quote names.
     """
     raw, _, patch = output.partition(b"\0\0")
     fields, sections = iter(raw.split(b"\0") if raw else ()), iter(_SECTION.split(patch)[1:])
@@ -169,7 +172,7 @@ def pack(diff: Diff, chars_max: int) -> str:
 
 
 def unpack(packed: str) -> Diff:
-    """Decode the result of `pack`. Raise `ValueError` if it is invalid."""
+    """Decompress a diff that `pack` compressed. Raise `ValueError` if `packed` is invalid."""
     try:
         encoded = zlib.decompressobj().decompress(base64.b85decode(packed), 16 * UNPACKED_BYTES_MAX)
         return msgspec.json.decode(encoded, type=Diff)

@@ -15,9 +15,9 @@ _BLANK: Final = re.compile(
 
 
 def segments(text: str) -> Iterator[tuple[str, bool]]:
-    """Yield each run of a text, with True if it is the escaped form of invisible characters.
+    """Split `text` into visible and invisible parts, and yield `(part, is_escaped)` pairs.
 
-    Tabs and newlines are kept.
+    Invisible characters are replaced by escape sequences. Tabs and newlines are kept.
     """
     if text.isascii() and text.isprintable():
         yield text, False

@@ -1,4 +1,7 @@
-"""The question that asks a person for a review. Its schema accepts a verdict on only one commit."""
+"""Build and read the question that asks a person to review a commit.
+
+The question's answer schema names the commit, so a verdict on any other commit is rejected.
+"""
 
 from __future__ import annotations
 
@@ -23,12 +26,15 @@ PREFIX: Final = "Needs review: "
 
 
 def text_for(review: Review) -> str:
-    """Return the question's text."""
+    """Return the text of the question that asks a person to decide `review`."""
     return f"{PREFIX}{one_line(review.title)} ({review.diff.size}, commit {review.short_commit})"
 
 
 def schema_for(review: Review) -> dict[str, Any]:
-    """Return the question's schema. It differs for each commit and each diff."""
+    """Return the JSON Schema for a person's answer to `review`.
+
+    The schema differs for each commit and each diff.
+    """
     text = {"type": "string", "maxLength": COMMENT_CHARS_MAX}
     fields = {"file": text, "line": {"type": "integer", "minimum": -(2**31), "maximum": 2**31}, "text": text}
     comment = {"type": "object", "properties": fields, "required": [*fields], "additionalProperties": False}
@@ -48,23 +54,33 @@ def schema_for(review: Review) -> dict[str, Any]:
 
 
 def answer_for(review: Review, verdict: Verdict) -> dict[str, Any]:
-    """Return the answer that gives a verdict. Raise `InvalidRequest` if the verdict does not fit the diff."""
+    """Convert `verdict` to the JSON answer that a review question expects.
+
+    Raise `InvalidRequest` if a comment is on a line outside the diff, or if a request for changes has no
+    comment.
+    """
     verdict.validate(review.diff)
     return {"commit": review.commit, **msgspec.json.decode(msgspec.json.encode(verdict))}
 
 
 def verdict_in(answer: Any) -> Verdict:
-    """Return the verdict in a decoded answer that the store has accepted."""
+    """Convert the JSON answer to a review question into a `Verdict`.
+
+    The answer must already have been validated by the store.
+    """
     return msgspec.convert(answer, Verdict, strict=False)
 
 
 def task_of(schema: Any) -> str | None:
-    """Return the id of the user's task if a decoded schema is that of a review, and otherwise None."""
+    """Return the id of the task under review, as recorded in a review question's answer schema.
+
+    Return None if `schema` belongs to another kind of question.
+    """
     return next(iter(review_authors.named_in(schema)), None)
 
 
 def commit_of(schema: Any) -> str:
-    """Return the commit on which the decoded schema of a review accepts a verdict."""
+    """Return the id of the commit under review, as recorded in a review question's answer schema."""
     return str(schema.get("properties", {}).get("commit", {}).get("const"))
 
 

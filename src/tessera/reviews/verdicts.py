@@ -44,12 +44,12 @@ class Verdict(Struct, frozen=True):
 
     @property
     def verb(self) -> str:
-        """The decision as it follows a reviewer's name, such as "requested changes"."""
+        """The decision as a past-tense phrase for display, such as "requested changes"."""
         return {APPROVE: "approved", REJECT: "rejected", REQUEST_CHANGES: "requested changes"}[self.decision]
 
     @property
     def has_reasons(self) -> bool:
-        """True if the verdict has a comment of either kind."""
+        """True if the verdict has an overall comment or at least one line comment."""
         return bool(self.comment.strip() or self.comments)
 
     def validate(self, diff: diffs.Diff) -> None:
@@ -64,13 +64,13 @@ class Verdict(Struct, frozen=True):
                     )
             elif not file.is_omitted and all(line.number != comment.line for line in file.lines()):
                 raise InvalidRequest(
-                    f"cannot comment on {comment.place}: the diff does not show that line. Use a number of"
-                    " the new file, or a removed line's old number with a minus sign"
+                    f"cannot comment on {comment.place}: the diff does not show that line. Use a line"
+                    " number in the new file or, for a removed line, its old number with a minus sign"
                 )
 
 
 class Review(Struct, frozen=True, omit_defaults=True):
-    """The state of a commit's review. It is kept in the checkpoint of the commit's landing."""
+    """The state of a commit's review, stored in the checkpoint of the commit's merge task."""
 
     commit: str
     branch: str
@@ -92,7 +92,7 @@ class Review(Struct, frozen=True, omit_defaults=True):
 
     @property
     def diff(self) -> diffs.Diff:
-        """The changes that would land. They are decompressed on each access."""
+        """The changes under review. They are decompressed on each access."""
         return diffs.unpack(self.packed_diff)
 
     @property
@@ -114,7 +114,7 @@ def without_diff(checkpoint: Any) -> Any:
 
 
 def review_in(checkpoint: Any) -> Review | None:
-    """Return the review in a landing's decoded checkpoint, or None if there is none."""
+    """Return the review stored in a merge task's decoded checkpoint, or None if there is none."""
     try:
         return msgspec.convert(checkpoint[CHECKPOINT_KEY], Review)
     except (KeyError, TypeError, msgspec.ValidationError):

@@ -1,1 +1,1 @@
-"""Run coding agents on a git repository, one branch per task, and land their work."""
+"""Run coding agents on a git repository, one branch per task, and merge their work."""

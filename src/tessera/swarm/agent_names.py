@@ -1,4 +1,7 @@
-"""Advice for a user who sends a wake to a swarm's agent instead of to a repository."""
+"""Advice for a user who runs `tessera wake` with the name of a swarm agent.
+
+Wake-up prompts are addressed to repositories, so an agent's name does not work there.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ from tessera.swarm.supervisor import parts
 
 
 def how_to_reach(name: str, directory: Path) -> str | None:
-    """Return how to reach the agent with this name, or None if the swarm in `directory` has no such agent."""
+    """Return a hint with the command that opens the agent `name` or gives that agent a task.
+
+    Return None if the swarm in `directory` has no such agent.
+    """
     root = root_of(directory) or next(
         (path for path in (directory, *directory.parents) if (path / swarm_file.FILE).exists()), None
     )

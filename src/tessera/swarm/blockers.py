@@ -39,9 +39,10 @@ class Blocked(Exception):
 
 
 def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str], object]) -> Release:
-    """Ask about a problem unless its question is still open, and return the outcome for the handler.
+    """Report a blocking problem to the user, and return a `Release` that retries the task later.
 
-    `summary` introduces the message, such as "cannot land yet: Fix the parser".
+    The problem is posted as a question on the task, unless a question about the same kind of problem is still
+    open. `summary` is the question's first line, such as "cannot land yet: Fix the parser".
     """
     asked = next(
         (q for q in context.handover.questions if kind_of(q) is blocked.kind and q.answered_at is None), None
@@ -63,7 +64,10 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
 
 
 def resolve(context: Context, *, keep: Kind | None = None) -> None:
-    """Close a task's open questions about problems that no longer block it, except those of one kind."""
+    """Close the open questions that report a task's blocking problems.
+
+    Questions about failed dependencies, and about the problem kind `keep`, stay open.
+    """
     for asked in context.handover.questions:
         if asked.answered_at is None and kind_of(asked) not in (None, Kind.DEPENDENCY, keep):
             with suppress(TesseraError):  # a person answered first, or this key may not answer
@@ -71,7 +75,7 @@ def resolve(context: Context, *, keep: Kind | None = None) -> None:
 
 
 def was_answered(context: Context, kind: Kind) -> bool:
-    """Return True if a person has answered the task's question about this kind of problem."""
+    """Return True if a person has answered the question that reported a blocking problem of `kind`."""
     return any(
         kind_of(asked) is kind and asked.answered_at is not None and asked.answer != "Resolved."
         for asked in context.handover.questions
@@ -79,7 +83,10 @@ def was_answered(context: Context, kind: Kind) -> bool:
 
 
 def open_questions(store: Tessera, queue: str) -> list[Question]:
-    """Return the open question of each blocked task in a queue that is being retried."""
+    """Return the open questions that report blocking problems in `queue`.
+
+    Questions about failed dependencies are excluded.
+    """
     return [each for each in all_open_questions(store, queue) if kind_of(each) not in (None, Kind.DEPENDENCY)]
 
 
@@ -94,25 +101,31 @@ def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
 
 
 def tag(kind: Kind, subject: str = "") -> str:
-    """Return the `$comment` for the schema of a question about a problem."""
+    """Return the `$comment` value that marks a question's answer schema as a problem report."""
     return f"{problems.TAG}{kind} {subject}".rstrip()
 
 
 def subject_of(question: Question) -> str:
-    """Return the subject with which a question about a problem was tagged."""
+    """Return what a problem report is about, such as the id of a failed dependency."""
     return problems.subject_in(question.answer_schema)
 
 
 def description(question: Question) -> tuple[str, str]:
-    """Return the summary, which may be empty, and the message of a blocked task's question."""
+    """Split a question that reports a blocking problem into `(summary, message)`.
+
+    The summary may be empty.
+    """
     return problems.description_in(question.question)
 
 
 def is_reserved(text: str) -> bool:
-    """Return True if a question with this text would be taken for a blocked task's question."""
+    """Return True if `text` ends with the wording that Tessera reserves for its problem reports."""
     return text.endswith(problems.RELEASED_ENDING)
 
 
 def kind_of(question: Question) -> Kind | None:
-    """Return the kind of problem that a question reports, or None if it is an ordinary question."""
+    """Return the kind of blocking problem that Tessera posted `question` to report.
+
+    Return None for an ordinary question.
+    """
     return problems.kind_in(question.question, question.answer_schema)

@@ -1,7 +1,7 @@
-"""The schema of `swarm.toml`: which agents work on a repository, and how their branches land.
+"""The schema of `swarm.toml`: which agents work on a repository, and how their work is merged.
 
-A setting's default keeps the behavior of files that predate the setting. `tessera init` writes the values
-that suit new projects.
+Defaults are backward compatible, so that an older file behaves as before when a setting is added. `tessera
+init` writes the values that are recommended for new projects.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Fallback(Struct, frozen=True, forbid_unknown_fields=True):
     """A program and model to use after a failed attempt, or when an account reaches its usage limit.
 
     Attributes:
-        program: The agent program. Default: the block's program.
+        program: The agent program. Default: the `program` of the `[[agents]]` block.
         model: The model to use.
         mode: The program's permission mode.
         account: The account whose usage limit applies.
@@ -62,7 +62,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         count: The number of concurrent agents.
         queue: A single queue, as a shorter form of `queues`.
         queues: The queues from which the agents take tasks. Default: `["tasks"]`.
-        effect_classes: Take only tasks of these effect classes. This routes tasks, and does not stop an agent
+        effect_classes: Take only tasks of these effect classes (allowed side effects). This routes tasks, and
+            does not stop an agent
             from writing. Default: all.
         prompt: Text to put before each task.
         allow: Actions that need no approval without a sandbox. A rule has a kind (`execute`, `read`, `edit`,
@@ -70,12 +71,14 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         answer_wait_seconds: How long an agent waits for permission. Then it is stopped until the answer
             arrives, and other tasks proceed.
         mode: The program's permission mode, such as `acceptEdits`, `plan` or `read-only`.
-        task_usd: The budget in dollars for all attempts at one task, and in a sandbox its subtasks.
+        task_usd: The budget in dollars for all attempts at one task. In a sandbox, subtasks share this
+            budget.
         task_tokens: The budget per task in tokens, for programs such as Codex that report no dollars.
         account: Agents with the same account pause together at its usage limit. Default: the program's name.
         model: The model to use, for opencode as `provider/model`. A `command` gets it as `TESSERA_MODEL`.
             Default: the program's choice.
-        fallback: What to use next. Each retry of a task uses the next entry, and the last entry repeats. Live
+        fallback: Other programs or models to try. Each retry of a task uses the next entry, and the last
+            entry repeats. Live
             sessions have no fallback.
     """
 
@@ -102,14 +105,14 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         if self.live and self.program is None:
             raise ValueError("a live session needs a `program`, not a `command`")
         if self.fallback and self.live:
-            raise ValueError("a live session cannot have a `fallback`")
+            raise ValueError("a live session cannot have a `fallback`: remove `fallback` or `live`")
         if self.command and any(fallback.program for fallback in self.fallback):
-            raise ValueError("the `fallback` of a `command` can set a `model`, but not a `program`")
+            raise ValueError("`fallback` cannot set a `program` in an [[agents]] block that uses `command`")
         Rules(self.allow)  # raises ValueError for an invalid rule
 
     @property
     def runs(self) -> str:
-        """The block's `program` or `command`, whichever is set."""
+        """The `program` or `command` of this `[[agents]]` block, whichever is set."""
         return self.program or self.command or ""
 
     @property
@@ -147,8 +150,8 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
         copy: Git-ignored files to copy from your checkout, in gitignore syntax. Patterns in a
             `.worktreeinclude` file are added. An ignored directory is searched only if a pattern names it.
         caches: Directories that persist and that all worktrees share concurrently. Each name maps to a path
-            in the worktree, which becomes a link, or to `""` for no link. `TESSERA_CACHE_NAME` has the
-            location. Do not link `node_modules`, which `npm ci` empties.
+            in the worktree, which becomes a link, or to `""` for no link. A cache named `pip` has its
+            location in `TESSERA_CACHE_PIP`. Do not link `node_modules`, which `npm ci` empties.
         ports: How many free, consecutive ports each worktree leases, as `TESSERA_PORT_0`, `TESSERA_PORT_1`,
             and so on.
         timeout_seconds: The time limit of setup, of teardown and of each commit hook.
@@ -183,8 +186,8 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[sandbox]` section: how agents, setup commands, hooks and the check are confined.
 
     Attributes:
-        enabled: Whether to use the sandbox. Once used, it stays on until you set this to `false`, even if you
-            remove the section.
+        enabled: Whether to use the sandbox. After a swarm has run with the sandbox, removing this section
+            does not turn the sandbox off: set this to `false`.
         backend: The mechanism on Linux. `"auto"` uses bubblewrap, or Landlock if bubblewrap cannot start.
         network: The hosts that commands can reach, as in `["pypi.org", "*.pythonhosted.org",
             "localhost:5432"]`. Agents can also reach their model.
@@ -215,9 +218,9 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
         check: The shell command that must pass, in a prepared worktree, before work lands. `tessera init`
             writes your test command.
         into: The target branch, which is created if it is missing. Default: the checked-out branch.
-        push: The name or URL of a remote to follow and push to.
-        force: Replace the remote's branch if you rewrote its commits, but never if it has commits that yours
-            never had. Needs `push`.
+        push: The name or URL of a remote to fetch the target branch from and push it to.
+        force: Force-push the target branch after you rewrite its history. Remote commits that were never on
+            your branch are not overwritten. Needs `push`.
         strategy: How a branch is added to the target. `tessera init` writes `"squash"`. Default: a merge
             commit named after the branch.
         timeout_seconds: A check that runs longer has failed. `tessera init` writes 1800.
@@ -230,7 +233,7 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
         hooks: Whether to run `pre-commit` and `commit-msg`. If unset, they run, and a hook whose program is
             missing is only a warning. `tessera init` writes `true`.
         max_file_mb: Reject files that grow beyond this many megabytes. `tessera init` writes 10.
-        tick: Tick a landed task's box in its Markdown plan. This cannot be combined with pull requests.
+        tick: Tick a merged task's checkbox in its Markdown plan. This cannot be combined with pull requests.
     """
 
     check: str | None = None
@@ -261,7 +264,7 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
             `program`.
         model: The reviewer agent's model.
         prompt: Further instructions for the reviewer agent.
-        rounds: How often the reviewer agent may request changes before a person decides.
+        rounds: How many times the reviewer agent may request changes before a person decides.
         count: The most reviews that run concurrently.
         timeout_seconds: The time limit for reviewing one commit.
         task_usd: The budget in dollars for reviewing one commit.
@@ -285,7 +288,10 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
         if self.program and self.command:
             raise ValueError("set either `program` or `command`")
         if not self.agent and any((self.model, self.prompt, self.task_usd, self.task_tokens, self.account)):
-            raise ValueError("these settings are for a reviewer agent: set its `program` or `command`")
+            raise ValueError(
+                "`model`, `prompt`, `task_usd`, `task_tokens` and `account` are for a reviewer agent:"
+                " set its `program` or `command`"
+            )
 
     @property
     def agent(self) -> Agents | None:
@@ -301,7 +307,7 @@ class PullRequests(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         merge: Merge when CI has passed and the forge allows it, instead of leaving that to people.
-        rounds: How often CI, comments and conflicts may send a task back.
+        rounds: How many times a task may be returned to its agent over CI failures, comments or conflicts.
         ci: Merge only after at least one CI job has reported.
     """
 
@@ -351,7 +357,7 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def address(self) -> Address:
-        """The parts of `url`."""
+        """The repository's `url`, parsed into its parts."""
         return Address.parse(self.kind, self.url)
 
     @property
@@ -366,7 +372,7 @@ def uses_pull_requests(forge: Forge | None) -> bool:
 
 
 class Provenance(Struct, frozen=True, forbid_unknown_fields=True):
-    """The `[provenance]` section: the signed statements about landings are published on a branch.
+    """The `[provenance]` section: publish a signed record (statement) of each merge on a branch.
 
     Attributes:
         publish: Whether to publish the statements. Without the section, they are not published.
@@ -385,7 +391,7 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
         sandbox: What agents and their commands can access.
         review: Who must approve a branch.
         forge: Issues and pull requests.
-        provenance: Signed statements about landings.
+        provenance: Signed records of merges.
         budgets: Spending limits, by queue.
         port: The port of the web UI; 0 picks a free one. Default: `TESSERA_PORT` or 8787, if it is free.
     """
@@ -431,13 +437,17 @@ def parse(content: bytes, path: Path) -> Swarm:
         raise InvalidRequest(f"{path}: {error}{hint}") from None
     for queue in swarm.budgets:
         if queue not in swarm.queues:
-            raise InvalidRequest(f"{path}: [budgets.{queue}]: no agents work on a queue of that name")
+            raise InvalidRequest(
+                f"{path}: [budgets.{queue}]: no agents work on a queue of that name. Correct the name,"
+                " or add it to `queues` under [[agents]]"
+            )
     if (forge := swarm.forge) is not None:
         if forge.pull_requests and not swarm.landing.push:
             raise InvalidRequest(f'{path}: pull requests need a remote: set push = "origin" under [landing]')
         if forge.pull_requests and swarm.landing.tick:
             raise InvalidRequest(
-                f"{path}: ticks would make pull requests conflict: remove `tick` from [landing]"
+                f"{path}: ticking a plan's checkboxes would make pull requests conflict:"
+                " remove `tick` from [landing]"
             )
         if forge.issues and forge.issues.queue not in (None, *swarm.queues):
             raise InvalidRequest(f"{path}: [forge.issues]: no agents work on the queue {forge.issues.queue}")

@@ -1,4 +1,4 @@
-"""Provenance: a signed in-toto statement for each landing, and its verification from a clone.
+"""Sign a provenance record (an in-toto statement) for each merge, and verify it from a clone.
 
 Why: docs/decisions/swarm.md#provenance
 """

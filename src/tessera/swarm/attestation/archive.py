@@ -1,6 +1,6 @@
-"""Keep signed statements in git, in a separate history, and publish that history as a branch.
+"""Store signed provenance statements in a separate git history, and publish it as a branch.
 
-Each landing has one file, whose path is derived from its commit and task. Files are only ever added, so the
+Each merge has one file, whose path is derived from its commit and task. Files are only ever added, so the
 histories of several machines merge without conflicts.
 """
 
@@ -25,12 +25,15 @@ _PATH: Final = re.compile(r"[0-9a-f]{2}/([0-9a-f]{40}|[0-9a-f]{64})\.[0-9a-f]{16
 
 
 def file_name(commit: str, task_id: str) -> str:
-    """Return the name of the file with the statement about a task's landing."""
+    """Return the file name of the provenance statement for a task that was merged as `commit`."""
     return f"{commit}.{hashlib.sha256(task_id.encode()).hexdigest()[:16]}.json"
 
 
 def add(git: Git, envelopes: Mapping[str, bytes]) -> None:
-    """Store envelopes under their file names. An existing file is never replaced."""
+    """Commit signed provenance statements to `refs/tessera/provenance`.
+
+    `envelopes` maps file names to signed statements. An existing file is never replaced.
+    """
     paths = {f"{name[:2]}/{name}": envelope for name, envelope in envelopes.items()}
     names = "".join(f"{name}\n" for name in (REF, *(f"{REF}:{path}" for path in paths)))
     lines = git.text("cat-file", "--batch-check=%(objectname)", stdin=names.encode()).splitlines()
@@ -45,7 +48,10 @@ def add(git: Git, envelopes: Mapping[str, bytes]) -> None:
 
 
 def push(git: Git, remote: Remote, runtime: Runtime) -> None:
-    """Add this repository's statements to the remote's branch. Raise `GitError` if that fails."""
+    """Push the local provenance statements to the `tessera-provenance` branch of `remote`.
+
+    Statements that other machines have pushed are kept. Raise `GitError` on failure.
+    """
     merged = None
     for attempt in range(1, PUSH_TRIES + 1):
         try:
@@ -63,7 +69,10 @@ def push(git: Git, remote: Remote, runtime: Runtime) -> None:
 
 
 def update_branch(git: Git) -> bool:
-    """Add this repository's statements to its own branch, which clones copy. Return True if it is new."""
+    """Copy the provenance statements to the local `tessera-provenance` branch, so clones get them.
+
+    Return True if the branch had to be created.
+    """
     theirs = git.resolve(HEADS + BRANCH)
     if theirs is not None:
         _merge(git, theirs)
@@ -72,7 +81,10 @@ def update_branch(git: Git) -> bool:
 
 
 def index(git: Git) -> dict[str, dict[str, list[str]]]:
-    """Map commits to the paths of their statements, and each path to its blobs in all known histories."""
+    """Index the provenance statements in the repository as `{commit: {path: [blob ids]}}`.
+
+    A path can have several blobs, because the local and the remote-tracking histories are all searched.
+    """
     found: dict[str, dict[str, list[str]]] = defaultdict(dict)
     for tip in dict.fromkeys(git.refs(REF, HEADS + BRANCH, f"refs/remotes/*/{BRANCH}").values()):
         for entry in git.fields("ls-tree", "-r", "-z", "--full-tree", tip):
@@ -85,10 +97,13 @@ def index(git: Git) -> dict[str, dict[str, list[str]]]:
 
 
 def _merge(git: Git, theirs: str) -> None:
-    """Merge a published history into this one. If both have a landing's file, the published one stays."""
+    """Merge the published provenance history `theirs` into the local provenance history.
+
+    If a statement file exists in both, the published version is kept.
+    """
     ours = git.resolve(REF)
     if ours is None:
-        raise GitError(f"{REF} was deleted")
+        raise GitError(f"cannot merge the published provenance: the local ref {REF} no longer exists")
     if git.is_ancestor(theirs, ours):
         return
     if git.is_ancestor(ours, theirs):
@@ -104,7 +119,10 @@ def _merge(git: Git, theirs: str) -> None:
 
 
 def _commit(git: Git, parent: str | None, merged: str | None, changes: list[bytes]) -> None:
-    """Commit changes to the files of `parent`. Git refuses to move the ref if it would lose a commit."""
+    """Add a commit with `changes` on top of `parent` to `refs/tessera/provenance`.
+
+    `merged` is an optional second parent. Git rejects the update if the ref would lose a commit.
+    """
     committer = f"{git.env['GIT_COMMITTER_NAME']} <{git.env['GIT_COMMITTER_EMAIL']}>"
     stream = [
         f"commit {REF}\ncommitter {committer} now\n".encode(errors="replace"),

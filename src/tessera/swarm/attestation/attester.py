@@ -1,8 +1,8 @@
-"""Give each landing its signed statement, and publish the statements.
+"""Sign and publish a provenance statement for each merge.
 
-A statement is first written to an outbox, before its landing task ends. After a crash either that task runs
-again or the outbox has the statement. Signing and publishing can then fail and be retried without holding up
-the landing.
+The statement is saved to an outbox directory before the merge task ends. After a crash, either the merge task
+runs again or the statement is already in the outbox. Signing and publishing can therefore fail and be retried
+without delaying the merge.
 """
 
 from __future__ import annotations
@@ -32,12 +32,16 @@ _OUTBOX: Final = "tessera-statements"  # in the checkout's git directory, which 
 
 
 class Attester:
-    """Records the landings of one lander."""
+    """Saves, signs and publishes a provenance statement for each merge that a merge worker makes."""
 
     def __init__(
         self, repository: Repository, say: Callable[[str], object], runtime: Runtime, *, publishes: bool
     ) -> None:
-        """With `publishes`, statements also go to a branch: the remote's, or else the user's own."""
+        """Create an attester for the merges into `repository`.
+
+        With `publishes`, signed statements are pushed to the remote's `tessera-provenance` branch. If there
+        is no remote, they are added to a local branch of that name.
+        """
         self._repository = repository
         self._git = repository.checkout.git
         self._outbox = repository.checkout.git_dir / _OUTBOX
@@ -50,7 +54,10 @@ class Attester:
         self._retry_at_us: int | None = 0  # at first, because an earlier process may have left work
 
     def record(self, candidate: Candidate, landed: Landed) -> None:
-        """Save a landing's statement, and try to sign and publish it. Raise `Blocked` if it is not saved."""
+        """Save the provenance statement for a merge, then try to sign and publish it.
+
+        Raise `Blocked` if the statement cannot be saved.
+        """
         now = rfc3339_uncached(self._runtime.now_us())
         try:
             if (statement := facts.collect(self._repository.clone.git, candidate, landed, now)) is None:
@@ -68,12 +75,15 @@ class Attester:
 
     @property
     def is_due(self) -> bool:
-        """True if `retry` has something to do."""
+        """True if it is time to retry signing and publishing the saved provenance statements."""
         retry_at_us = self._retry_at_us
         return retry_at_us is not None and self._runtime.elapsed_us() >= retry_at_us
 
     def retry(self) -> None:
-        """Sign and publish what an earlier process or a failure has left, if that is due."""
+        """Sign and publish the provenance statements left over from a failure or an earlier process.
+
+        Do nothing unless a retry is due.
+        """
         with self._lock:
             if self.is_due:
                 self._flush()

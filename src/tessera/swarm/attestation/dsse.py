@@ -1,4 +1,4 @@
-"""Sign and open DSSE envelopes (version 1) with one Ed25519 signature.
+"""Sign and verify DSSE envelopes (in-toto's signature format) with one Ed25519 signature.
 
 A signature's `keyid` is the public key itself. A valid signature therefore shows only who signed, and the
 caller must decide whether it trusts that key.
@@ -35,7 +35,7 @@ def public_key(secret: bytes) -> str:
 
 
 def sign(payload: bytes, secret: bytes) -> bytes:
-    """Return the envelope for an in-toto statement, as one line of JSON."""
+    """Sign the in-toto statement `payload`, and return the DSSE envelope as one line of JSON."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     signature = Ed25519PrivateKey.from_private_bytes(secret).sign(_signed_bytes(payload))
@@ -43,9 +43,10 @@ def sign(payload: bytes, secret: bytes) -> bytes:
 
 
 def open_envelope(content: bytes) -> tuple[bytes, str]:
-    """Return an envelope's payload and the public key that signed it. Raise `ValueError` if it was changed.
+    """Verify a DSSE envelope's signature, and return its payload and the signer's public key.
 
-    Only the encoding that `sign` writes is accepted, because the signature does not cover the envelope.
+    Raise `ValueError` if the envelope is invalid or was modified. Only the exact JSON encoding that `sign`
+    writes is accepted, because the signature covers only the payload.
     """
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
@@ -54,7 +55,7 @@ def open_envelope(content: bytes) -> tuple[bytes, str]:
     (signature,) = envelope.signatures
     key = PUBLIC_KEY.fullmatch(signature.keyid)
     if key is None or content != _encode(envelope.payload, signature):
-        raise ValueError("its envelope was changed")
+        raise ValueError("the signed envelope was changed after signing")
     try:
         verifier = Ed25519PublicKey.from_public_bytes(bytes.fromhex(key[1]))
         verifier.verify(signature.sig, _signed_bytes(envelope.payload))
@@ -80,5 +81,5 @@ def _encode(payload: bytes, signature: _Signature) -> bytes:
 
 
 def _signed_bytes(payload: bytes) -> bytes:
-    """Return what DSSE calls the pre-authentication encoding."""
+    """Return the bytes that are signed for `payload` (DSSE's "pre-authentication encoding")."""
     return b"DSSEv1 %d %b %d %b" % (len(PAYLOAD_TYPE), PAYLOAD_TYPE.encode(), len(payload), payload)

@@ -1,4 +1,4 @@
-"""Collect what is known about a landing into a statement."""
+"""Build the provenance statement for a merge: its task, agent, checks and approvals."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ from tessera.swarm.transcript import recording
 
 
 def collect(git: Git, candidate: Candidate, landed: Landed, now: str) -> Statement | None:
-    """Return the statement about a landing, or None if the task had no work and needed no commit."""
+    """Build the provenance statement for the merge of `candidate`.
+
+    Return None if the task changed nothing and no commit was made.
+    """
     commit, store, work = landed.landed, candidate.context.store, candidate.work
     redact = recording.current().redact  # a command line can contain secrets
     runs = [Run(redact(c.name), c.result, c.commit, c.tree) for c in landed.checked]
@@ -59,7 +62,10 @@ def collect(git: Git, candidate: Candidate, landed: Landed, now: str) -> Stateme
 
 
 def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
-    """Return the target's commit before a forge merged, which is several commits back after a rebase."""
+    """Return the target branch's tip from just before a pull request was merged as `commit`.
+
+    This is usually the first parent. After a rebase merge, it is several commits back.
+    """
     parents = git.text("log", "--max-count=1", "--format=%P", commit, "--").split()
     if len(parents) != 1:
         return parents[0] if parents else None
@@ -73,7 +79,11 @@ def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
 
 
 def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[TaskView | None, Work | None]:
-    """Return the last task whose work is certainly part of a pull request that was merged early."""
+    """Return the task and work of the latest review round that a merged pull request contains.
+
+    Each review round is a task of its own, and a pull request can be merged before the last round is pushed.
+    Return `(None, None)` if no round is known to be included.
+    """
     store = candidate.context.store
     for task in reversed(tasks.lineage_of(store, candidate.task)):
         work = work_in(stored_output(store, task.task_id))
@@ -83,7 +93,10 @@ def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[Task
 
 
 def _author(store: Tessera, task: TaskView, work: Work) -> tuple[str | None, str | None]:
-    """Return the agent and model. The checkpoint comes first, because a hook can rewrite the trailers."""
+    """Return the names of the agent program and the model that produced `work`.
+
+    The task's checkpoint is preferred to the commit's trailers, which a git hook can rewrite.
+    """
     if saved := checkpoint.read(store.handover(task.task_id).checkpoint):
         return saved.program, saved.model
     trailers = dict(trailers_of(work.message))

@@ -30,7 +30,7 @@ def directory() -> Path:
 
 
 def secret(*, rotate: bool = False) -> bytes:
-    """Return the private key. Create one if there is none, or with `rotate`.
+    """Return this machine's private signing key. Create a new key if none exists or `rotate` is set.
 
     Raise `InvalidRequest` if the key is damaged or cannot be read or written.
     """

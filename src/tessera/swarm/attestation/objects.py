@@ -1,4 +1,4 @@
-"""Read git objects and recompute their ids, because git takes the name of a stored object on trust."""
+"""Read git objects and check each one against its hash, which git does not do on every read."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _KINDS: Final = {b"40000": "tree", b"040000": "tree", b"160000": None}  # by mod
 
 
 class Tampered(Exception):
-    """An object is missing, replaced, or does not have the content that its id names."""
+    """A git object is missing, is overridden by `git replace`, or does not match its hash."""
 
 
 class Objects:
-    """A repository's objects. Each tree and file is checked once, however many commits contain it."""
+    """Reads and verifies a repository's git objects. Each tree and file is verified only once."""
 
     def __init__(self, git: Git) -> None:
-        """`git` must ignore replacement refs. Call `close` at the end."""
+        """Create a reader that the caller must `close`. `git` must be set to ignore replacement refs."""
         self._git = git
         self._replaced = {ref.removeprefix(_REPLACEMENTS).lower() for ref in git.refs(_REPLACEMENTS)}
         self._intact: set[bytes] = set()  # entries of trees, with everything below them
@@ -57,9 +57,15 @@ class Objects:
         self._intact |= seen
 
     def read(self, name: str, kind: str, *, keep: bool = True) -> bytes:
-        """Return an object's content, or nothing without `keep`. Raise `Tampered` unless it is intact."""
+        """Verify the git object `name` against its hash and return its content.
+
+        If `keep` is False, return empty bytes. Raise `Tampered` if the object is missing, replaced or
+        modified.
+        """
         if name in self._replaced:
-            raise Tampered(f"the {kind} {name} is replaced. To undo that: git replace --delete {name}")
+            raise Tampered(
+                f"the {kind} {name} is replaced by another object. To undo that: git replace --delete {name}"
+            )
         requests, responses = self._pipes = self._pipes or self._stack.enter_context(self._start())
         with suppress(BrokenPipeError):
             requests.write(f"{name}\n".encode())

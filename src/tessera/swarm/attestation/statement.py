@@ -1,4 +1,7 @@
-"""The in-toto statement about a landing. Field names are published, so they must not change."""
+"""The provenance record of a merge, in the in-toto statement format.
+
+The field names are part of a public format and must not change.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ class Subject(_Part, frozen=True):
 
 
 class Task(_Part, frozen=True):
-    """The user's task."""
+    """The id, queue and title of the original task whose work was merged."""
 
     id: str
     queue: str
@@ -33,7 +36,11 @@ class Task(_Part, frozen=True):
 
 
 class Receipt(_Part, frozen=True):
-    """The receipt of the result that has landed. After a send-back, its task is not the user's task."""
+    """The submit receipt of the task result that was merged.
+
+    If the work was returned to its agent for changes, `task_id` names the follow-up task, not the original
+    task.
+    """
 
     task_id: str
     fencing_token: int
@@ -42,7 +49,7 @@ class Receipt(_Part, frozen=True):
 
 
 class Run(_Part, frozen=True):
-    """A run of the check or of a CI job."""
+    """A run of the check command or of a CI job."""
 
     name: str  # the check's command, or the job's name
     result: str
@@ -59,7 +66,7 @@ class Approval(_Part, frozen=True):
 
 
 class Predicate(_Part, frozen=True):
-    """What is known about a landing. Whatever did not happen, or is unknown, is left out."""
+    """The facts that a provenance statement records about a merge. Empty fields are omitted."""
 
     method: Method
     into: str
@@ -87,6 +94,6 @@ class Statement(_Part, frozen=True):
 
 
 def about(commit: str, tree: str, predicate: Predicate) -> Statement:
-    """Return the statement about a landed commit and its tree."""
+    """Build an in-toto statement that attaches `predicate` to a merged commit and its tree."""
     subject = (Subject("commit", {"gitCommit": commit}), Subject("tree", {"gitTree": tree}))
     return Statement(TYPE, subject, PREDICATE_TYPE, predicate)

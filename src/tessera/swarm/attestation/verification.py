@@ -1,4 +1,4 @@
-"""Verify commits against their statements, with nothing but a clone and the trusted public keys."""
+"""Verify commits against their signed provenance statements, using only a clone and public keys."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ _NO_BRANCH: Final = (
 
 
 class Signed(Struct, frozen=True):
-    """A statement with a valid signature by a trusted key."""
+    """A provenance statement with a valid signature by a trusted key."""
 
     statement: Statement
     key: str
 
 
 class Verdict(Struct, frozen=True):
-    """The result for one commit."""
+    """The result of verifying one commit's provenance."""
 
     commit: str
     status: Literal["verified", "missing", "failed"]
@@ -49,7 +49,7 @@ class Verdict(Struct, frozen=True):
 
 
 class Verification(Struct, frozen=True):
-    """The results for all commits, newest first."""
+    """The results of verifying the provenance of a range of commits, newest first."""
 
     ok: bool
     commits: list[Verdict]
@@ -59,13 +59,16 @@ class Verification(Struct, frozen=True):
 
 
 class _Invalid(Exception):
-    """A statement cannot be accepted."""
+    """A provenance statement failed verification."""
 
 
 def verify(
     directory: Path, revision: str, given_keys: Sequence[str] = (), store: Tessera | None = None
 ) -> Verification:
-    """Verify a commit, or each commit of a range. With `store`, also compare the receipts.
+    """Check that each commit in `revision` has a provenance statement signed by a trusted key.
+
+    `revision` is a commit or a range. With `store`, also check that each statement's submit receipt is in
+    that store.
 
     Raise `InvalidRequest` if the revision names no commit, or one of `given_keys` is invalid.
     """
@@ -143,7 +146,11 @@ class _Verifier:
         return Verdict(commit, "verified", part_of=landing, statements=signed)
 
     def _landings_with(self, parts: set[str], others: Iterable[str]) -> Iterator[str]:
-        """Yield those of the commits `others` whose statements claim to have added one of `parts`."""
+        """Yield each commit in `others` whose provenance statement lists a commit in `parts`.
+
+        A merge can add several commits. Only the last has a statement, which lists the rest. Signatures are
+        not checked here.
+        """
         for commit in others:
             for blobs in self._index[commit].values():
                 with suppress(Tampered, ValueError, msgspec.DecodeError):
@@ -174,16 +181,19 @@ class _Verifier:
         if not signed or (signed.type, signed.predicate_type) != (statement.TYPE, statement.PREDICATE_TYPE):
             raise _Invalid("its format is unknown. A newer version of Tessera may know it")
         if signed != statement.about(commit, tree, signed.predicate):
-            raise _Invalid("it is about another commit or tree")
+            raise _Invalid("the signed content is about another commit or tree")
         if self._store is not None:
             _compare(self._store, signed.predicate.receipt)
         return Signed(signed, key)
 
 
 def _compare(store: Tessera, receipt: Receipt | None) -> None:
-    """Raise `_Invalid` unless the store has the receipt, either with its task or after retention."""
+    """Raise `_Invalid` unless `receipt` matches a submit receipt in `store`.
+
+    The receipts of tasks that the retention policy has removed also count.
+    """
     if receipt is None:
-        raise _Invalid("it has no receipt to compare")
+        raise _Invalid("it has no receipt to compare with the store")
     kept: list[tuple[int, str | None]]
     try:
         kept = [(result.fencing_token, result.sha256) for result in store.results(receipt.task_id)]
@@ -193,4 +203,4 @@ def _compare(store: Tessera, receipt: Receipt | None) -> None:
         except NotFound:
             raise _Invalid(f"the store has no task {receipt.task_id}: check --store") from None
     if (receipt.fencing_token, receipt.sha256) not in kept:
-        raise _Invalid(f"the store has a different receipt for {receipt.task_id}")
+        raise _Invalid(f"the store has a different receipt for {receipt.task_id} than the signed one")

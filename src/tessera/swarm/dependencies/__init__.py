@@ -1,5 +1,6 @@
-"""Start a task only with the work that it depends on.
+"""Hold a task back until the work of its dependencies is available to build on.
 
-The store makes a task ready when its dependencies have ended in any way. Workers on a repository are
-stricter: they postpone a task while a dependency is landing, and park it if a dependency has failed.
+The store makes a task ready as soon as its dependencies have ended, even if they failed. Swarm workers are
+stricter. They postpone a task while a dependency is being merged, and park it (wait for input) if a
+dependency has failed.
 """

@@ -1,8 +1,8 @@
 """List and resume the tasks that are blocked by a failed dependency.
 
-Only the direct dependents of a failed task are parked. Everything downstream keeps waiting for them in the
-store, so nothing polls. The question of a parked task names the dependency in its schema, and that
-dependency's current state decides whether the task is still blocked.
+Each direct dependent of a failed task is parked: it waits for input on a question whose answer schema records
+the failed dependency's id. That dependency's current state decides whether the task is still blocked. Tasks
+further downstream keep waiting in the store, so nothing polls.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Blockage:
 
     @property
     def run_anyway(self) -> tuple[str, ...]:
-        """The `tessera` arguments that start the first task without its dependency."""
+        """The `tessera` arguments that start the first blocked task without its failed dependency."""
         return "questions", "answer", self.question.question_id, f'"{RUN}"'
 
     @property
@@ -53,7 +53,7 @@ class Blockage:
 
 
 def answer_schema(dependency_id: str) -> dict[str, Any]:
-    """Return the schema of the question with which a task is parked."""
+    """Return the answer schema for the question that asks what to do about a failed dependency."""
     return {"$comment": blockers.tag(Kind.DEPENDENCY, dependency_id), "enum": [RUN, RECHECK]}
 
 
@@ -75,7 +75,10 @@ def summarize(store: Tessera, blockage: Blockage) -> str:
 
 
 def read(store: Tessera, queues: Sequence[str] | None = None) -> list[Blockage]:
-    """Return what failed dependencies block in some or all queues. Each task is listed once."""
+    """Return each failed dependency together with the tasks that it blocks.
+
+    Without `queues`, all queues are searched. Each blocked task is listed once.
+    """
     parked = [(failed, questions) for failed, questions in _parked(store, queues) if failed is not None]
     if not parked:
         return []
@@ -100,7 +103,10 @@ def read(store: Tessera, queues: Sequence[str] | None = None) -> list[Blockage]:
 
 
 def resume(store: Tessera, queues: Sequence[str] | None = None) -> None:
-    """Resume the parked tasks whose dependency has been requeued, as far as the API key may."""
+    """Resume the blocked tasks whose failed dependency has since been requeued.
+
+    Stop silently if the API key lacks permission.
+    """
     with suppress(Forbidden, ScopeDenied):
         for failed, questions in _parked(store, queues):
             for question in questions if failed is None else ():
@@ -119,7 +125,10 @@ def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
 
 
 class Monitor:
-    """Calls `read` and `resume` for a caller that polls, but only after the task counts have changed."""
+    """Lists and resumes the tasks that failed dependencies block, cheaply enough for polling.
+
+    The store is searched again only after the task counts have changed.
+    """
 
     def __init__(self, store: Tessera, queues: Sequence[str] | None = None) -> None:
         self._store = store
@@ -130,7 +139,7 @@ class Monitor:
         self._resume_after_us = 0
 
     def read(self) -> list[Blockage]:
-        """Return what failed dependencies block."""
+        """Return each failed dependency together with the tasks that it blocks."""
         if (counts := self._store.counts().queues) != self._read_at:
             self._found, self._read_at = read(self._store, self._queues), counts
         return self._found
@@ -160,7 +169,11 @@ class Monitor:
 def _parked(
     store: Tessera, queues: Sequence[str] | None
 ) -> Iterator[tuple[Dependency | None, list[Question]]]:
-    """Yield the questions of parked tasks by dependency. The dependency is None if it no longer blocks."""
+    """Yield `(dependency, questions)` for each dependency that blocked tasks are waiting on.
+
+    Each blocked task has one open question about its failed dependency. `dependency` is None if it is no
+    longer in a failed state.
+    """
     by_dependency: dict[str, list[Question]] = {}
     for queue in queues or (None,):
         for question in blockers.all_open_questions(store, queue):

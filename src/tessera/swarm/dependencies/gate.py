@@ -1,4 +1,4 @@
-"""Decide whether a claimed task may start, before a worktree is created or an agent is paid."""
+"""Decide whether a claimed task may start, before a worktree is created or an agent is run."""
 
 from __future__ import annotations
 
@@ -32,15 +32,20 @@ RECHECK_SECONDS: Final = 60  # doubles with each park
 
 
 class Gate:
-    """Postpones or parks the tasks whose dependencies are not ready, and completes joins."""
+    """Keeps claimed tasks from starting until their dependencies' work is available.
+
+    A task is postponed while a dependency is unfinished or being merged. It is parked (waits for input) if a
+    dependency has failed. Join tasks, which only group dependencies, are completed without an agent.
+    """
 
     def __init__(
         self, store: Tessera, say: Callable[[str], object], *, has_lander: bool, pull_requests: bool = False
     ) -> None:
-        """Without `has_lander`, tasks wait only for a landing that is running, since none may ever start.
+        """Create a gate. `has_lander` is True if a merge worker is expected to be running.
 
-        With `pull_requests`, a task also waits for the landings of its subtasks, whose changes its own pull
-        request would otherwise repeat.
+        Without a merge worker, a queued merge may never start, so tasks wait only for merges that are already
+        running. With `pull_requests`, a task also waits until its subtasks are merged. Otherwise its pull
+        request would repeat their changes.
         """
         self._pull_requests = pull_requests
         self._store = store
@@ -64,7 +69,10 @@ class Gate:
         return guarded
 
     def _decide(self, context: Context) -> Any:
-        """Return the outcome of the lease, or None if the handler should run."""
+        """Return None if the task may start, or else the value to return in place of the handler's.
+
+        That value is a `Release`, a `Park`, or the output of a join task.
+        """
         lease, saved = context.lease, checkpoint.read(context.handover.checkpoint)
         is_paid = saved is not None and saved.failures == lease.failures and (saved.finished or saved.answer)
         for child in lease.children if self._pull_requests and not is_paid else ():
@@ -92,7 +100,10 @@ class Gate:
         return dependency.state is State.UNFINISHED
 
     def _is_passed_on(self, dependency: Dependency, join: Lease) -> bool:
-        """Return True if a direct dependency of a join has work that the join's dependents must merge."""
+        """Return True if the tasks that depend on `join` must merge the work of `dependency`.
+
+        A join task only groups dependencies, so it passes on the work of its direct dependencies.
+        """
         if dependency.task is None or dependency.state not in (State.DONE, State.LANDING):
             return False
         if all(dependency.task_id != given.task_id for given in join.dependencies):
@@ -128,5 +139,5 @@ class Gate:
 
     @cached_property
     def _may_resume(self) -> bool:
-        """True if the worker may resume the tasks that it parks."""
+        """True if the worker has the admin rights needed to resume tasks that are waiting for input."""
         return is_admin(self._store)

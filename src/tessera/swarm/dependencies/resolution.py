@@ -1,4 +1,4 @@
-"""Find out what has become of a dependency, through its requeues, its landing and its send-backs."""
+"""Determine a dependency's current state by following its retries, review rounds and merge task."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies 
 
 
 class State(Enum):
-    """How far a dependency has come."""
+    """The state of a dependency's work. `LANDING` means being merged, and `LANDED` means merged."""
 
     LANDED = auto()
     DONE = auto()  # without a landing
@@ -40,7 +40,7 @@ class Dependency:
 
     @property
     def deciding(self) -> TaskView | None:
-        """The task or landing that has failed or has yet to finish."""
+        """The task that determines the dependency's state: its merge task if any, otherwise `task`."""
         return self.landing or self.task
 
     @property
@@ -78,7 +78,11 @@ def resolve(store: Tessera, task_id: str) -> Dependency | None:
 
 
 def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
-    """Return the commit as which a pull request was merged. It need not name the task's own commit."""
+    """Return the commit that merging a dependency's pull request created on the target branch.
+
+    Return None unless the dependency was merged through a pull request. After a squash or rebase, the result
+    may not refer to the task's own commit.
+    """
     if dependency.state is not State.LANDED or dependency.landing is None:
         return None
     outcome = outcomes.parse(stored_output(store, dependency.landing.task_id))
@@ -86,7 +90,11 @@ def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
 
 
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
-    """Return a task's dependencies. Each finished join is followed by the unlanded work that it passes on."""
+    """Return the current state of each dependency of the leased task.
+
+    A join task only groups other tasks. Each finished join is followed in the list by those members whose
+    work was still unmerged when the join finished.
+    """
     states = {given.task_id: given.state for given in lease.dependencies}
     found: dict[str, Dependency] = {}
 
@@ -107,12 +115,15 @@ def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
 
 
 def is_join(dependency: Dependency) -> bool:
-    """Return True if a dependency only stands for other tasks."""
+    """Return True if `dependency` is a join task, which has no work and only groups other tasks."""
     return dependency.task is not None and dependency.task.kind == JOIN_KIND
 
 
 def results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
-    """Yield the latest result of each dependency. One that has failed, or could not land, has no output."""
+    """Yield the latest result of each dependency of the leased task.
+
+    The result has no output if the dependency failed or could not be merged.
+    """
     given = {outcome.task_id: outcome for outcome in lease.dependencies}
     for dependency in of_lease(store, lease):
         task = dependency.task
@@ -127,7 +138,7 @@ def results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
 
 
 def subtask_results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
-    """Yield the result of each subtask. One whose work could not land has no output."""
+    """Yield the result of each subtask. The result has no output if the subtask's merge failed."""
     for child in lease.children:
         subtask = resolve(store, child.task_id) if child.state == "done" else None
         has_failed = subtask is not None and subtask.state is State.FAILED

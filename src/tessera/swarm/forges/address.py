@@ -46,7 +46,7 @@ class Address:
 
     @property
     def is_github_cloud(self) -> bool:
-        """True if GitHub itself runs the forge."""
+        """True if the forge is hosted by GitHub (github.com or ghe.com), not self-hosted."""
         return self.is_github and (self.host == GITHUB or self.host.endswith(".ghe.com"))
 
     @property

@@ -13,7 +13,7 @@ ENTRY_BYTES: Final = 1_000  # an estimate of the memory that an entry needs besi
 
 @dataclass(frozen=True)
 class Page:
-    """A successful response."""
+    """A successful API response, with its ETag and pagination details."""
 
     body: bytes
     etag: str = ""
@@ -37,7 +37,7 @@ class PageCache:
             return self._pages.get(url)
 
     def put(self, url: str, page: Page | None) -> None:
-        """Replace a URL's page. None, or a page without an ETag, only removes the old one."""
+        """Cache `page` for `url`. If `page` is None or has no ETag, only remove the old entry."""
         with self._lock:
             self._bytes_free += _size(self._pages.pop(url, None))
             if page and page.etag:

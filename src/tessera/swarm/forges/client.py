@@ -1,7 +1,8 @@
 """A client for a forge's REST API: pagination, conditional requests, redirects and errors.
 
-A full last page is not cached, because a next page leaves its ETag unchanged. Only the query of a `Link` is
-used, so paging cannot take the token to another host.
+A full last page is never cached: its ETag would stay the same when another page is added, and the new page
+would be missed. Only the query string of a `Link` header is followed, so that pagination cannot send the
+token to another host.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class Missing(ForgeNotFound):
 
 
 class Client:
-    """Sends requests with a token, which never leaves the API's origin. Thread-safe."""
+    """Sends requests to a forge's API. The token is never sent to another origin. Thread-safe."""
 
     def __init__(self, address: Address, token: Token, runtime: Runtime) -> None:
         self._address, self._token = address, token
@@ -63,13 +64,16 @@ class Client:
         self._limits = RateLimits(address.host, runtime, write_seconds=1 if address.is_github else 0)
 
     def get(self, path: str, shape: type[T]) -> T:
-        """Return the document at a path."""
+        """Send a GET request to `path`, and decode the JSON response as `shape`."""
         return self._decode(path, self._page(self._url(path)).body, shape)
 
     def items(
         self, path: str, shape: type[ItemT], query: Query | None = None, *, key: str | None = None
     ) -> Iterator[ItemT]:
-        """Yield the items of all pages, each only once. `key` names the list if a page is an object."""
+        """Yield the items on all pages of a list endpoint, without duplicates.
+
+        If each page is a JSON object, `key` names the field that holds the items.
+        """
         first = {**(query or {}), "per_page" if self._address.is_github else "limit": PAGE_ITEMS}
         current: Query = first
         seen: set[int] = set()
@@ -91,10 +95,13 @@ class Client:
                 return
             else:  # some of Gitea's lists have pages, but no links
                 current = {**first, "page": number + 1}
-        raise ForgeError(f"{path} on {self._address.host} has more than {PAGES_MAX} pages")
+        raise ForgeError(
+            f"cannot list {path} on {self._address.host}: it has more than {PAGES_MAX} pages,"
+            " which is the most that Tessera reads"
+        )
 
     def write(self, method: str, path: str, body: object = None) -> bytes:
-        """Send a change, and return the response's body."""
+        """Send a write request, such as POST or PATCH, and return the response body."""
         with self._open(method, self._url(path), body=body) as response:
             return response.read()
 
@@ -104,13 +111,19 @@ class Client:
 
     @contextmanager
     def download(self, path: str) -> Iterator[Iterator[bytes]]:
-        """Provide a file's content in chunks. The forge may redirect to a storage service."""
+        """Context manager that streams a file from the API in chunks.
+
+        Redirects to another host, such as a storage service, are followed without the token.
+        """
         with self._open("GET", self._url(path), may_leave=True) as response:
             yield response.iter_bytes()
 
     @contextmanager
     def download_public(self, path: str) -> Iterator[Iterator[bytes]]:
-        """Provide a text file from the forge's web pages, which accept no token."""
+        """Context manager that streams a public text file from the forge's website in chunks.
+
+        No token is sent, because only the API accepts tokens.
+        """
         self._limits.admit(is_write=False)
         with self._transport.stream("GET", httpx.URL(self._address.root + path), {}) as response:
             if response.is_server_error:
@@ -118,7 +131,7 @@ class Client:
             if not (
                 response.is_success and response.headers.get("content-type", "").startswith("text/plain")
             ):
-                raise ForgeNotFound(f"{path} on {self._address.host} is not public")
+                raise ForgeNotFound(f"{path} on {self._address.host} does not exist or is not public")
             yield response.iter_bytes()
 
     def close(self) -> None:
@@ -154,7 +167,11 @@ class Client:
         body: object = None,
         may_leave: bool = False,
     ) -> Iterator[httpx.Response]:
-        """Provide a successful response. Redirects, as for a renamed repository, keep the method."""
+        """Context manager that sends a request and yields the successful response.
+
+        Redirects, as for a renamed repository, are followed with the same HTTP method. Raise `ForgeError` on
+        failure.
+        """
         api, is_write, request = self._url(""), method != "GET", f"{method} {url.path}"
         self._limits.admit(is_write=is_write)
         for redirects in itertools.count():
@@ -235,7 +252,10 @@ class Client:
 
 
 def _missing_access(headers: Mapping[str, str]) -> str:
-    """Say what a token lacks. GitHub names that in headers, and Gitea in its message."""
+    """Describe the access that the token lacks, based on the headers of a 403 response.
+
+    Only GitHub sends such headers. For Gitea, the description is generic.
+    """
     if "x-github-sso" in headers:
         return "must be authorized for the organization's single sign-on"
     if permissions := headers.get("x-accepted-github-permissions"):

@@ -16,12 +16,14 @@ from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
 
 
 def open_forge(settings: config.Forge, env: Mapping[str, str], runtime: Runtime | None = None) -> Forge:
-    """Return a forge without sending a request. Raise `InvalidRequest` if no token is found."""
+    """Create a forge client without sending a request. Raise `InvalidRequest` if no token is found."""
     return _adapter(settings, tokens.find(settings, env), runtime or real_runtime())
 
 
 def check(settings: config.Forge, env: Mapping[str, str]) -> Iterator[str]:
-    """Check the token's access, and yield messages for the user. Raise `InvalidRequest` if it lacks any.
+    """Check the forge token's permissions, and yield status messages and warnings for the user.
+
+    Raise `InvalidRequest` if the token is missing or lacks a required permission.
 
     An unreachable forge causes only a warning, because a running swarm would wait for it too.
     """

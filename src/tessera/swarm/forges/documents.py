@@ -1,4 +1,4 @@
-"""The parts of the JSON documents that GitHub and Gitea have in common, and their conversion to the model."""
+"""The JSON responses that GitHub and Gitea share, and their conversion to `forges.model` types."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tessera.swarm.forges import model
 
 
 class Item(Struct, kw_only=True):
-    """An element of a list."""
+    """Base class for API objects that have an id, by which paginated results are deduplicated."""
 
     id: int
 
@@ -22,7 +22,7 @@ class User(Item, kw_only=True):
 
 
 class Authored(Item, kw_only=True):
-    """A text and its author."""
+    """Base class for API objects with an author and a body, such as issues and comments."""
 
     user: User | None = None
     body: str | None = None
@@ -30,7 +30,10 @@ class Authored(Item, kw_only=True):
 
     @property
     def author(self) -> str:
-        """The author's login, or `UNKNOWN_AUTHOR` for a deleted account or an imported text."""
+        """The author's login.
+
+        This is `UNKNOWN_AUTHOR` if the account was deleted or the content was migrated from another forge.
+        """
         if self.user is None or self.original_author or self.user.login.lower() == model.UNKNOWN_AUTHOR:
             return model.UNKNOWN_AUTHOR
         return self.user.login
@@ -90,7 +93,7 @@ class Issue(Authored, kw_only=True):
         return "/".join(self.html_url.split("/")[-4:-2])
 
     def converted(self) -> model.Issue:
-        """Convert the issue to the model."""
+        """Convert this API response to a forge-independent `model.Issue`."""
         labels = tuple(label if isinstance(label, str) else label.name for label in self.labels or ())
         return model.Issue(
             number=self.number,
@@ -118,7 +121,7 @@ class Event(Item, kw_only=True):
 
 
 class Comment(Authored, kw_only=True):
-    """A comment in a conversation or on a line."""
+    """A comment on an issue, on a pull request, or on a line of a pull request's diff."""
 
     created_at: str
     path: str | None = None
@@ -129,7 +132,7 @@ class Comment(Authored, kw_only=True):
     original_position: int | None = None  # Gitea's line in the old file
 
     def converted(self, line: int | None = None) -> model.Comment:
-        """Convert the comment to the model."""
+        """Convert this API response to a forge-independent `model.Comment`."""
         return model.Comment(self.id, self.author, self.body or "", self.created_at, self.path, line or None)
 
 
@@ -143,7 +146,7 @@ _VERDICTS: Final[dict[str, Literal["approved", "changes_requested", "commented"]
 
 
 class Review(Authored, kw_only=True):
-    """A review, a draft of one, or a request for one."""
+    """A pull request review. The API also returns drafts and review requests in this form."""
 
     state: str
     commit_id: str | None = None
@@ -157,7 +160,7 @@ class Review(Authored, kw_only=True):
         return self.state in _VERDICTS and not self.dismissed
 
     def converted(self, comments: list[model.Comment]) -> model.Review:
-        """Convert a valid review to the model."""
+        """Convert this API response to a forge-independent `model.Review`. `is_valid` must be True."""
         return model.Review(
             id=self.id,
             author=self.author,
@@ -179,7 +182,7 @@ class Branch(Struct):
 
     @property
     def name(self) -> str:
-        """The branch's name. Once the branch is deleted, Gitea has it only in the label."""
+        """The branch's name. For a deleted branch, Gitea reports it in `label` instead of `ref`."""
         return self.label if self.label and self.ref.startswith("refs/pull/") else self.ref
 
 
@@ -204,7 +207,7 @@ class PullRequest(Authored, kw_only=True):
         return self.head.repo is None or self.head.repo != self.base.repo
 
     def converted(self) -> model.PullRequest:
-        """Convert the pull request to the model."""
+        """Convert this API response to a forge-independent `model.PullRequest`."""
         return model.PullRequest(
             number=self.number,
             url=self.html_url,
@@ -233,7 +236,7 @@ class Status(Item, kw_only=True):
     target_url: str | None = None
 
     def converted(self) -> model.Check:
-        """Convert the status to the model."""
+        """Convert this commit status to a forge-independent `model.Check`."""
         state = self.state or self.status
         has_passed = state in ("success", "warning", "skipped")
         return model.Check(

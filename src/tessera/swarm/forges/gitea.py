@@ -144,6 +144,9 @@ class Gitea(RestForge):
         return check
 
     def _job_page(self, check: Check) -> re.Match[str] | None:
-        """Match a link to a job on this server. An external service may have links of the same form."""
+        """Match the URL of `check` if it links to an Actions job on this Gitea server.
+
+        Return None for any other URL, even if an external CI service uses the same path format.
+        """
         is_own = check.url.startswith(("/", f"{self._settings.address.root}/"))
         return _JOB_PAGE.search(check.url) if is_own else None

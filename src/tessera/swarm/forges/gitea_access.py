@@ -1,7 +1,7 @@
-"""Find out who may push to a repository on Gitea, which reveals that only to the repository's administrators.
+"""Find out who may push to a Gitea repository. Gitea tells only administrators directly.
 
-Other accounts can read the list of possible assignees. It has everyone with write access, but also the
-members of teams that may only read. An account is trusted only if the visible facts prove its access.
+Other accounts can read the list of possible assignees, but that list includes members of read-only teams as
+well as writers. An assignee is therefore trusted only if team or ownership data confirms write access.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class _Membership(Struct):
 
 
 class Access:
-    """Answers questions about the repository at an API path."""
+    """Checks which accounts have write access to a Gitea repository."""
 
     def __init__(self, client: Client, path: str) -> None:
         self._client, self._path = client, path
@@ -63,12 +63,12 @@ class Access:
         return False
 
     def is_complete(self) -> bool:
-        """Return True if `may_push` certainly recognizes everyone who has write access."""
+        """Return True if the token can see enough to identify every account with write access."""
         teams = self._teams()
         return teams is not None and all(team.may_push for team in teams)
 
     def _teams(self) -> list[_Team] | None:
-        """Return the teams that have access, or None if they are hidden."""
+        """Return the teams with access to the repository, or None if the token cannot list them."""
         with _unless_hidden():
             try:
                 return self._client.get(f"{self._path}/teams", list[_Team])
@@ -81,7 +81,7 @@ class Access:
 
 @contextmanager
 def _unless_hidden() -> Iterator[None]:
-    """Leave the block if the token may not ask."""
+    """Context manager that suppresses the API's "forbidden" and "not found" errors."""
     try:
         yield
     except Missing:

@@ -119,7 +119,10 @@ class GitHub(RestForge):
             raise
 
     def _require_mergeable(self, number: int) -> None:
-        """Apply the branch's rules, which the request to merge silently skips for an administrator."""
+        """Raise `MergeRefused` unless the pull request is mergeable under the branch protection rules.
+
+        GitHub's merge endpoint would silently skip those rules for an administrator's token.
+        """
         for seconds in (*MERGE_WAITS_SECONDS, 0):
             found = self._client.get(f"{self._path}/pulls/{number}", _Mergeability)
             if found.state != "open" or found.mergeable_state != "unknown":
@@ -130,7 +133,10 @@ class GitHub(RestForge):
             raise MergeRefused(reason, is_behind=state == "behind")
 
     def _without_superseded(self, commit: str, runs: list[_CheckRun]) -> list[_CheckRun]:
-        """Return the latest run of each job, given all in order. Jobs of two workflows may share a name."""
+        """Return only the latest run of each CI job. `runs` must be sorted oldest first.
+
+        Jobs with the same name in different workflows count as different jobs.
+        """
         newest = {run.name: run for run in runs}
         runs = [run for run in runs if run.conclusion != "cancelled" or run is newest[run.name]]
         if all(run.check_suite == newest[run.name].check_suite for run in runs):

@@ -11,7 +11,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class TeaLogin:
-    """A server to which `tea` is logged in."""
+    """A saved login of `tea`, Gitea's command-line client."""
 
     url: str  # without a trailing slash
     ssh_host: str  # may include a port
@@ -19,13 +19,13 @@ class TeaLogin:
 
 
 def gh_hosts(env: Mapping[str, str]) -> list[str]:
-    """Return the hosts to which `gh` is logged in."""
+    """Return the hosts to which `gh`, GitHub's command-line client, is logged in."""
     directory = Path(env.get("GH_CONFIG_DIR") or _config_home(env, ".config") / "gh")
     return [str(host).lower() for host in _read(directory / "hosts.yml")]
 
 
 def tea_logins(env: Mapping[str, str]) -> list[TeaLogin]:
-    """Return the logins of `tea`, the default one first."""
+    """Return the saved logins of `tea`, Gitea's command-line client, with the default first."""
     home = _config_home(env, "Library/Application Support" if sys.platform == "darwin" else ".config")
     listed = (_read(home / "tea/config.yml") or _read(_home(env) / ".tea/tea.yml")).get("logins")
     entries = [entry for entry in listed if isinstance(entry, dict)] if isinstance(listed, list) else []

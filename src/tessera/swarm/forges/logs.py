@@ -19,9 +19,9 @@ _GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
 
 
 def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
-    """Return the text up to a log's last failed step, without timestamps and escape sequences.
+    """Return the last `chars_max` characters of a CI log, ending at the last failed step.
 
-    Memory use does not depend on the log's size.
+    Timestamps and escape sequences are removed. Memory use does not depend on the log's size.
     """
     recent: deque[str] = deque()
     chars = 0
@@ -42,7 +42,7 @@ def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
 
 
 def _lines(chunks: Iterable[bytes]) -> Iterator[str]:
-    """Yield the lines that are not empty once they are cleaned."""
+    """Yield a CI log's non-empty lines, without timestamps and control characters."""
     rest = b""
     for chunk in chunks:
         *lines, rest = (rest + chunk).split(b"\n")

@@ -1,7 +1,7 @@
-"""The interface of a forge, which is bound to one repository.
+"""The interface to one repository on a forge (GitHub, Gitea or Forgejo), and its data types.
 
-A forge accepts no fencing token, and any response can be lost. No write is therefore retried automatically.
-After `ForgeUnavailable`, a caller must read whether its write took effect.
+Writes are never retried automatically, because a response can be lost and the forge cannot detect a repeated
+or outdated write. After `ForgeUnavailable`, the caller must check whether its write took effect.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ UNKNOWN_AUTHOR: Final = "ghost"  # stands for a deleted account on both forges, 
 
 
 class ForgeError(Exception):
-    """A request has failed. The message says what to do, and never contains the token."""
+    """A request to the forge failed. The message says what to do, and never contains the token."""
 
 
 class ForgeUnavailable(ForgeError):
@@ -88,7 +88,7 @@ class Review(Struct, frozen=True):
 
 
 class Check(Struct, frozen=True):
-    """The latest result of one CI job on a commit. Skipped and neutral jobs have passed."""
+    """The latest result of one CI job on a commit. Skipped and neutral jobs count as passed."""
 
     name: str
     state: Literal["pending", "passed", "failed"]
@@ -139,7 +139,7 @@ class Forge(Protocol):
         """Return an issue."""
 
     def blocked_by(self, number: int) -> list[IssueLink]:
-        """Return the issues on which an issue depends, or none if the forge does not record that."""
+        """Return the issues that block issue `number`. Empty if the forge does not track this."""
 
     def reopened_at(self, number: int) -> str | None:
         """Return when an issue was last reopened, or None if it never was."""
@@ -184,7 +184,10 @@ class Forge(Protocol):
         """Return the CI jobs of a commit."""
 
     def log_end(self, check: Check, chars_max: int) -> str:
-        """Return the end of a job's log, or why it is not readable. It is empty if the forge has none."""
+        """Return the end of a CI job's log, or an empty string if the forge has no log.
+
+        If the log cannot be read, return a note that says why.
+        """
 
     def reviews(self, number: int) -> list[Review]:
         """Return a pull request's reviews, oldest first."""

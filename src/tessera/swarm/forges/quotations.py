@@ -1,4 +1,7 @@
-"""Keep untrusted text out of a trusted reply. A forge's "Quote reply" copies a whole comment."""
+"""Remove quotations of untrusted accounts from a trusted account's comment.
+
+A forge's "Quote reply" copies a whole comment, which would otherwise pass untrusted text on to agents.
+"""
 
 from __future__ import annotations
 

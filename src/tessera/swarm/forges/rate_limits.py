@@ -28,7 +28,10 @@ class RateLimits:
         self._refusals = {False: 0, True: 0}  # of reads and of writes, which have separate secondary limits
 
     def admit(self, *, is_write: bool) -> None:
-        """Wait for a write's turn. Raise `ForgeUnavailable` while the client is limited."""
+        """Wait until a request may be sent. Writes are paced, and reads never wait.
+
+        Raise `ForgeUnavailable` while the forge is rate limiting this client.
+        """
         self._raise_if_limited()
         if not is_write:
             return

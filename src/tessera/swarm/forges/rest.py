@@ -60,7 +60,7 @@ class RestForge(ABC):
 
     @abstractmethod
     def _check_features(self, repository: documents.Repository) -> Iterable[str]:
-        """Check the access that is specific to this kind of forge. Return warnings."""
+        """Run the token permission checks that only this kind of forge needs. Return warnings."""
 
     def check_access(self) -> list[str]:
         """Check that the token and the repository allow what the settings need. Return warnings."""
@@ -112,7 +112,7 @@ class RestForge(ABC):
         return sorted(labelled, key=lambda issue: issue.number)
 
     def issue(self, number: int) -> Issue:
-        """Return an issue. One that has moved to another repository is not found."""
+        """Return an issue. Raise `ForgeNotFound` if it has moved to another repository."""
         issue = self._client.get(f"{self._path}/issues/{number}", documents.Issue)
         if self._configured_name(issue.repository_name) != self.repository:
             raise ForgeNotFound(f"issue {number} of {self.repository} has moved to {issue.repository_name}")
@@ -191,7 +191,10 @@ class RestForge(ABC):
         self._client.write("PATCH", f"{self._path}/pulls/{number}", {"state": "open"})
 
     def log_end(self, check: Check, chars_max: int) -> str:
-        """Return the end of a job's log, or why it cannot be read. An expired log is empty."""
+        """Return the end of a CI job's log, or an empty string if the log is missing or has expired.
+
+        If the log cannot be read, return a note that says why.
+        """
         try:
             if (log := self._open_log(check)) is None:
                 return ""
@@ -218,7 +221,11 @@ class RestForge(ABC):
         return self._client.get(self._path, documents.Repository)
 
     def _configured_name(self, repository: str) -> str:
-        """Return `self.repository` for any spelling of this repository's name, and for its new name."""
+        """Return the configured OWNER/NAME if `repository` refers to this repository.
+
+        Case is ignored, and a renamed repository's new name also matches. Any other name is returned
+        unchanged.
+        """
         name = repository.lower()
         is_same = name == self.repository.lower() or name == self._repository().full_name.lower()
         return self.repository if is_same else repository
@@ -231,12 +238,15 @@ def first_match(pulls: Iterable[documents.PullRequest], branch: str, into: str) 
 
 
 def latest_statuses(statuses: Iterable[documents.Status]) -> list[Check]:
-    """Return the newest status of each name."""
+    """Return the newest commit status for each CI job name."""
     latest = {status.context: status for status in sorted(statuses, key=lambda status: status.id)}
     return [status.converted() for status in latest.values()]
 
 
 def _shortened(body: str) -> str:
-    """Remove the middle of a text that GitHub would refuse. Markers and links are at its ends."""
+    """Cut the middle out of `body` if it exceeds GitHub's length limit.
+
+    The start and end are kept, because Tessera puts its hidden markers and links there.
+    """
     half = BODY_CHARS_MAX // 2
     return body if len(body) <= BODY_CHARS_MAX else f"{body[:half]}\n\n[…]\n\n{body[-half:]}"

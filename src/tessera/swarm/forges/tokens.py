@@ -35,7 +35,11 @@ def variables(settings: config.Forge) -> tuple[str, ...]:
 def removed(
     settings: config.Forge | None, env: Mapping[str, str], source: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return `env` without a forge's variables, and without any that contain their values in `source`."""
+    """Return a copy of `env` without the forge's tokens.
+
+    The token variables are dropped. So is any variable whose value contains a token, where the tokens are
+    read from the environment `source`.
+    """
     names = variables(settings) if settings else ()
     values = [value for name in names if len(value := source.get(name, "").strip()) >= TOKEN_CHARS_MIN]
     return {
@@ -62,7 +66,10 @@ def find(settings: config.Forge, env: Mapping[str, str]) -> Token:
 
 
 def _candidates(settings: config.Forge, env: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield each place with what it holds. A program is run only if the earlier places are empty."""
+    """Yield `(source, token)` for each place that may hold the forge's token, in order of priority.
+
+    The token may be empty. `gh` and git's credential helper are run only if iteration reaches them.
+    """
     address = settings.address
     if settings.token_env:
         yield settings.token_env, env.get(settings.token_env, "")
@@ -90,7 +97,7 @@ def _is_root(url: str, address: Address) -> bool:
 
 
 def _output(argv: Sequence[str], stdin: str, env: Mapping[str, str]) -> str:
-    """Return a program's output, or an empty string if it is missing or fails. It has no terminal."""
+    """Run a command without a terminal and return its stdout, or an empty string on any failure."""
     try:
         return subprocess.run(  # noqa: S603
             argv,

@@ -1,6 +1,7 @@
 """Send single HTTP requests through the user's proxy, with the user's CA certificates.
 
-This uses httpx's transports directly, because its client logs URLs, and a log's URL can contain a signature.
+This uses httpx's transports directly because `httpx.Client` logs every URL, and the download URL of a CI
+job's output can contain a secret signature.
 """
 
 from __future__ import annotations
@@ -34,7 +35,10 @@ class Transport:
     def stream(
         self, method: str, url: httpx.URL, headers: Mapping[str, str], body: object = None
     ) -> Iterator[httpx.Response]:
-        """Send a request, with `body` as JSON, and provide the unread response. Do not follow redirects."""
+        """Context manager that sends a request and yields the response with its body unread.
+
+        `body` is sent as JSON. Redirects are not followed.
+        """
         request = httpx.Request(
             method, url, headers={**_HEADERS, **headers}, json=body, extensions={"timeout": self._timeout}
         )
@@ -49,8 +53,8 @@ class Transport:
         address = url.netloc.decode()
         if is_plain:
             raise ForgeError(
-                f"{address} does not use TLS: if the forge serves plain HTTP, start `url` under [forge] with"
-                " http://, and otherwise check its port and any proxy"
+                f"{address} does not use TLS: if the forge serves plain HTTP, use http:// in `url` under"
+                " [forge]. Otherwise, check the port and any proxy"
             )
         if is_untrusted:
             raise ForgeError(

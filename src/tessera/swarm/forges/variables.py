@@ -1,4 +1,4 @@
-"""The environment variables that hold forges' tokens, and the hosts to which those belong."""
+"""The environment variables that hold forge tokens, and which host each variable applies to."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ USUAL: Final = (*_GITHUB_CLOUD, *_GITHUB_SERVER, *_GITEA, *_FORGEJO)
 
 
 def for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
-    """Return the variables that may hold a token for a host, without those that `env` assigns to another."""
+    """Return the names of the environment variables that may hold a token for the host in `address`.
+
+    A variable is skipped if a setting in `env`, such as `GH_HOST`, ties it to a different host.
+    """
     gh_host = _host(env, "GH_HOST")
     is_cloud = gh_host == GITHUB or gh_host.endswith(".ghe.com")
     cloud_host = _host(env, "GITHUB_SERVER_URL") or (gh_host if is_cloud else GITHUB)

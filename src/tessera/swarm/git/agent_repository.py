@@ -1,7 +1,8 @@
-"""The repository that a worktree's own commands use: agents, setup commands, hooks and the check.
+"""The git directory that agents, setup commands, hooks and the check use inside a worktree.
 
-It borrows the clone's objects and has a snapshot of its refs. Commands may change anything in it, so
-Tessera never runs git there and follows no link in it. `exchange` copies the work in both directions.
+It borrows the objects of Tessera's private clone and has a snapshot of the clone's refs. Untrusted commands
+may change anything in it, so Tessera never runs git there and follows no symbolic link in it. Tessera keeps a
+second, trusted git directory for each worktree, and the `exchange` module syncs the two.
 
 Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
 """
@@ -42,7 +43,10 @@ class AgentRepository:
     """
 
     def __init__(self, clone: Clone, path: Path, trusted: Path) -> None:
-        """`trusted` is Tessera's own git directory for the same worktree."""
+        """Refer to the agent's git directory at `path`.
+
+        `trusted` is the worktree's second git directory, which only Tessera writes to.
+        """
         self.path = path
         self.provided = trusted / "tessera-provided"
         self.ignore_file = self.provided / "ignore"
@@ -55,7 +59,10 @@ class AgentRepository:
         return (self.provided / _SANDBOXED).exists()
 
     def create(self) -> None:
-        """Write everything except what `exchange` copies. Existing settings and commits are kept."""
+        """Set up the agent's git directory: config, ignore rules, refs, hooks and borrowed objects.
+
+        HEAD and the index are left to `Exchange`. Existing settings and commits are kept.
+        """
         self.path.mkdir(parents=True, exist_ok=True)
         (self.provided / "objects").mkdir(parents=True, exist_ok=True)
         if not self.ignore_file.exists():
@@ -76,7 +83,10 @@ class AgentRepository:
         self.refresh()
 
     def refresh(self, keep: Iterable[str] = ()) -> None:
-        """Copy the clone's refs, except those in `keep`, and the user's hooks and attributes."""
+        """Copy the private clone's refs and the user's hooks and attributes into this git directory.
+
+        The checked-out branch and the refs in `keep` are not overwritten.
+        """
         clone = self._clone
         refs = clone.git.refs()
         kept = {ref for ref in (*keep, ref_files.head_ref(self.path)) if ref}
@@ -98,7 +108,10 @@ class AgentRepository:
                 untrusted_files.write(self.path, f"hooks/{name}", content, mode=mode)
 
     def configure(self, *, is_sandboxed: bool) -> None:
-        """Provide the user's settings. For a sandbox, leave out credentials and signing."""
+        """Write the config file through which this repository inherits the user's git settings.
+
+        If `is_sandboxed` is set, credentials and signing settings are left out.
+        """
         clone, attributes = self._clone, self.provided / "attributes"
         entries = [("include.path", str(clone.inherited_config))]
         if is_sandboxed:
@@ -129,7 +142,7 @@ class AgentRepository:
         return [*readable, *filter(None, [clone.git_crypt_keys()])], [self.path]
 
     def borrow(self, objects: Path) -> None:
-        """Add a submodule's object directory to the paths that a sandbox can read."""
+        """Let this worktree's sandbox read `objects`, the directory that a submodule borrows from."""
         with suppress(FileExistsError):
             (self.provided / f"borrowed-{hashlib.sha256(bytes(objects)).hexdigest()}").symlink_to(objects)
 
@@ -142,7 +155,10 @@ class AgentRepository:
         )
 
     def write(self, name: str, content: bytes) -> None:
-        """Replace a file in the git directory, and whatever is in its way."""
+        """Write the file `name` in the git directory, replacing any existing file.
+
+        A link, file or directory that blocks the path is removed first.
+        """
         try:
             untrusted_files.write(self.path, name, content)
         except OSError:
@@ -179,7 +195,11 @@ class AgentRepository:
         self.write("packed-refs", os.fsencode("".join(f"{value} {ref}\n" for ref, value in refs.items())))
 
     def _write_config(self) -> None:
-        """Write the config. Earlier releases let commands use Tessera's directory, so move their state."""
+        """Create the agent's git config if it is missing, and migrate an older worktree.
+
+        In earlier releases, agents used Tessera's own git directory. The settings and unfinished operations
+        that they left there are moved to the agent's git directory.
+        """
         earlier = [self._trusted / EARLIER_CONFIG, self._trusted / "config.worktree"]
         if not os.path.lexists(self.path / "config"):
             entries = [("include.path", str(self.provided / "config")), *self._clone.format_settings]

@@ -1,4 +1,4 @@
-"""Agents' branches. Each starts in the private clone, and is copied to the user's repository when it ends."""
+"""Manage task branches, which start in the private clone and are later copied to the user's repo."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Branches:
         return {ref.removeprefix(HEADS): refs[ref] for ref in sorted(refs, key=lambda ref: (len(ref), ref))}
 
     def contain(self, commit: str) -> bool:
-        """Return True if a commit is part of any branch in the user's repository, or of a fetched target."""
+        """Return True if any branch or other ref in the user's repository contains `commit`."""
         git = self._checkout.git
         return git.resolve(commit) is not None and bool(git.refs("--count=1", f"--contains={commit}"))
 

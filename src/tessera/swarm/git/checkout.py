@@ -1,4 +1,4 @@
-"""The user's checkout. Tessera reads it, adds finished task branches to it, and fast-forwards the target."""
+"""The user's checkout, where Tessera adds finished branches and fast-forwards the target branch."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ class Checkout:
                 file.write(line if not content or content.endswith(b"\n") else b"\n" + line)
 
     def unignore_store(self, path: str) -> None:
-        """Undo `ignore_store`."""
+        """Remove the git ignore rule that `ignore_store` added for a store's files."""
         exclude = self.common_dir / "info" / "exclude"
         if Path(path).is_relative_to(self.root) and exclude.exists():
             exclude.write_bytes(exclude.read_bytes().replace(self._exclude_line(path), b""))
@@ -137,7 +137,10 @@ class Checkout:
 
 
 def _identity(git: Git) -> dict[str, str]:
-    """Return the user's identity as variables, so that an agent's `git config user.name` has no effect."""
+    """Return the user's git name and email as `GIT_AUTHOR_*` and `GIT_COMMITTER_*` variables.
+
+    These environment variables take precedence over any `user.name` that an agent configures.
+    """
     env: dict[str, str] = {}
     for role in ("GIT_AUTHOR", "GIT_COMMITTER"):
         ident = os.fsdecode(git.run("var", f"{role}_IDENT", exit_codes=(0, 128))) or _DEFAULT_IDENTITY

@@ -1,7 +1,8 @@
 """Tessera's private clone of the user's repository. It owns every worktree.
 
 Worktrees that were attached to the user's repository would add branches, objects and locks to it. Only
-Tessera writes to the clone. The commands in a worktree use an `AgentRepository`.
+Tessera writes to the clone. Agents and other commands in a worktree get a separate git directory
+(`AgentRepository`).
 
 Before each task, the clone copies the checkout's settings, so that filters, identities and signing work as
 they do for the user.
@@ -56,7 +57,10 @@ class Clone:
     def __init__(
         self, checkout: Checkout, say: Callable[[str], object], *, hides_credentials: bool = False
     ) -> None:
-        """Open the clone, creating it if necessary. With `hides_credentials`, agents inherit none."""
+        """Open the clone, creating it if necessary.
+
+        With `hides_credentials`, the git config that agents inherit from the user excludes credentials.
+        """
         self._checkout = checkout
         self.state = state_directory.ensure(checkout)
         self.git_dir = self.state / "git"
@@ -70,7 +74,7 @@ class Clone:
 
     @property
     def is_sandboxed(self) -> bool:
-        """True if the repository's sandbox is on, so that no landed file may run outside it."""
+        """True if the sandbox is enabled. Code that agents wrote must then never run outside it."""
         return (self.state / state_directory.SANDBOX_FILE).exists()
 
     def refresh(self) -> None:
@@ -101,13 +105,19 @@ class Clone:
         self._checkout.git.fetch(self.git_dir, commit)
 
     def user_file(self, setting: str, default: str) -> bytes:
-        """Return the content of the file that `core.SETTING` names, or else of `~/.config/git/DEFAULT`."""
+        """Return the content of a per-user git file, such as the global ignore file.
+
+        The git option `core.<setting>` gives the path. If it is unset, `~/.config/git/<default>` is read.
+        """
         config_home = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
         name = dict(self.user_settings).get(f"core.{setting}") or Path(config_home, "git", default)
         return content_of(self._checkout.root / os.path.expanduser(name))
 
     def used_by_git(self, names: Iterable[str]) -> list[str]:
-        """Return those of the checkout's files that Tessera's git would execute or take settings from."""
+        """Return the paths in `names` that git would execute or read settings from when Tessera runs it.
+
+        Examples are filter scripts and included config files. Paths are relative to the user's checkout.
+        """
         root, entries = self._checkout.root, _config(self._checkout.git)
         files = [root / ".lfsconfig"]
         for _, origin, (key, value) in entries:
@@ -137,7 +147,11 @@ class Clone:
         return next((path for path in candidates if path.is_dir()), None)
 
     def worktree_environment(self) -> dict[str, str]:
-        """Return the environment for git in a worktree. No search path is relative to the worktree."""
+        """Return the environment variables for running git in a worktree.
+
+        Relative entries in `PATH`, `PYTHONPATH` and the like are resolved against the user's checkout, so
+        that they cannot point to an agent's files.
+        """
         env, root = dict(self.git.env), self._checkout.root
         for name in filter(env.get, _SEARCH_PATHS):
             env[name] = os.pathsep.join(str(root / entry) for entry in env[name].split(os.pathsep))
@@ -200,7 +214,11 @@ class Clone:
             replace_file(self.git_dir / "info" / name, content + extra)
 
     def _write_config(self, local: list[Setting]) -> None:
-        """Write the clone's config. Settings from an earlier release's agents move to their worktrees."""
+        """Rewrite the clone's git config so that it holds only Tessera's settings.
+
+        In earlier releases, agents could add settings to this file. Those settings are saved with each
+        existing worktree.
+        """
         includes = [("include.path", name) for name in (_INHERITED_CONFIG, _OWN_CONFIG)]
         kept = [*includes, *self.format_settings, ("extensions.worktreeconfig", "true")]
         for directory in self.git_dir.glob("worktrees/*"):
@@ -232,7 +250,10 @@ def _folded(path: Path) -> str:
 
 
 def content_of(file: Path) -> bytes:
-    """Return the content of a file of Tessera or the user, or nothing if it is missing or unreadable."""
+    """Return a file's content, or empty bytes if the file is missing or unreadable.
+
+    Links are followed, so use this only for files that agents cannot write.
+    """
     try:
         return file.read_bytes() if file.is_file() else b""
     except OSError:

@@ -65,7 +65,7 @@ class GitError(Exception):
 
 
 class GitKilled(Unavailable):
-    """A git command was killed, which indicates no problem with the repository or the task."""
+    """A git command was killed by a signal. This is not the fault of the repository or the task."""
 
 
 def environment() -> dict[str, str]:
@@ -79,7 +79,7 @@ def environment() -> dict[str, str]:
 
 
 def joined(names: Iterable[str]) -> bytes:
-    """Return the input for a command that was given `-z`."""
+    """Join `names` with NUL terminators, as input for a git command that runs with `-z`."""
     return b"".join(os.fsencode(name) + b"\0" for name in names)
 
 
@@ -194,7 +194,7 @@ class Git:
         return self.fields("diff-tree", "-r", "-z", "--name-only", "--no-renames", before, after)
 
     def changed_and_added_files(self, before: str, after: str) -> tuple[list[str], list[str]]:
-        """Return the paths that differ between two commits, and those of them that `before` lacks."""
+        """Return `(changed, added)`: the paths that differ between two commits, and the new paths."""
         fields = self.fields("diff-tree", "-r", "-z", "--name-status", "--no-renames", before, after)
         statuses, names = fields[::2], fields[1::2]
         return names, [name for status, name in zip(statuses, names, strict=True) if status == "A"]

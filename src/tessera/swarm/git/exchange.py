@@ -1,8 +1,9 @@
-"""Keep a worktree's two git directories in step, by copying data between them.
+"""Sync a worktree's two git directories: the agent's untrusted one and Tessera's own.
 
-The data is HEAD, the task's branch, the state of a merge, and the index. Each item is compared with its value
-at the last exchange. If the agent's side has changed, it is verified and copied in. Otherwise Tessera's is
-copied out. Every step can be repeated, so the next exchange completes one that was interrupted.
+An exchange (one sync) covers HEAD, the task's branch, the state of a merge, and the index. Each item is
+compared with its value after the previous sync. If the agent changed the item, it is verified and copied to
+Tessera's directory. Otherwise Tessera's value is copied to the agent's directory. Every step is idempotent,
+so the next sync completes an interrupted one.
 
 Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
 """
@@ -41,7 +42,7 @@ _CHECKSUM_BYTES: Final = 32  # at the end of an index
 
 
 class _Record(msgspec.Struct):
-    """What both directories held after the last exchange."""
+    """The state of the agent's and Tessera's git directories after they were last synced."""
 
     items: dict[bytes, bytes] = {}
     agents_index: str | None = None
@@ -50,7 +51,7 @@ class _Record(msgspec.Struct):
 
 
 class Exchange:
-    """Connects Tessera's git directory for a worktree with the agent's."""
+    """Syncs the agent's git directory and Tessera's git directory for one worktree."""
 
     def __init__(self, clone: Clone, git: Git, agent: AgentRepository) -> None:
         assert git.git_dir is not None
@@ -60,14 +61,18 @@ class Exchange:
         self._agent = agent
 
     def branch_ref(self) -> str | None:
-        """Return the only ref of the clone that the agent can change, or None if there is none."""
+        """Return the ref of the task's branch, or None if the worktree has no branch.
+
+        The agent's changes to any other ref are not copied to the private clone.
+        """
         branch = ref_files.text(self._own, BRANCH_FILE)
         return ref_files.head_ref(self._own) or (HEADS + branch if branch else None)
 
     def synchronize(self) -> None:
-        """Copy what has changed. If nothing has, this only reads a few small files.
+        """Sync HEAD, the task's branch and the index between the agent's and Tessera's git directories.
 
-        Raise `GitError` once if the agent's commits are invalid. They are dropped, and the files stay.
+        If nothing has changed, this only reads a few small files. If the agent's new commits are invalid,
+        discard them and raise `GitError`. The working files are kept, and the next call does not raise again.
         """
         with locked(self._own / "tessera-exchange.mutex"):
             stored, record = content_of(self._own / RECORD), _Record()
@@ -82,7 +87,10 @@ class Exchange:
                 with atomic_write(self._own / RECORD, sync=False) as file:
                     file.write(content)
         if problem:
-            raise GitError(f"dropped the worktree's new commits and kept its files, because of: {problem}")
+            raise GitError(
+                "the worktree's new commits are invalid, so Tessera dropped them. Their changes are still"
+                f" in the worktree's files: {problem}"
+            )
 
     def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
         ref, agent, problem = self.branch_ref(), self._agent.path, None
@@ -144,9 +152,10 @@ class Exchange:
             untrusted_files.move_into(self._agent.path, "index", directory / "index")
 
     def _receive_index(self) -> bool:
-        """Give our index the entries of the agent's. Return False if that is missing or invalid.
+        """Copy the entries of the agent's git index into Tessera's index.
 
-        The file itself is never adopted: git would trust its cached trees, and paths such as `../file`.
+        Return False if the agent's index is missing or invalid. The index file itself is never reused,
+        because it could contain forged cached trees or paths such as `../file`.
         """
         copy = self._own / "tessera-agents-index"
         ours = self._entries(self._own / "index")
@@ -183,7 +192,7 @@ class Exchange:
             self._git.run("update-index", "-z", *options, stdin=stdin)
 
     def _receive_excludes(self, record: _Record) -> None:
-        """Apply the rules that a command has added to `info/exclude` to Tessera's commits too."""
+        """Make Tessera's git commands honor the ignore rules added to the agent's `info/exclude`."""
         rules = os.fsencode(ref_files.text(self._agent.path, "info/exclude") or "")
         if zlib.crc32(rules) != record.excludes:
             users = set(content_of(self._clone.git_dir / "info/exclude").splitlines())
@@ -192,7 +201,10 @@ class Exchange:
 
 
 def copy_index(git_dir: Path, destination: Path) -> bool:
-    """Copy an index with its time, by which git detects recent edits. Return False if it is unreadable."""
+    """Copy the index file in `git_dir` to `destination`. Return False if it is unreadable.
+
+    The modification time is preserved, because git uses it to detect recent edits.
+    """
     try:
         file = untrusted_files.open_file(git_dir, "index")
     except OSError:
@@ -205,7 +217,10 @@ def copy_index(git_dir: Path, destination: Path) -> bool:
 
 
 def _items(git_dir: Path, common_dir: Path, ref: str | None) -> dict[str, str | None]:
-    """Read the exchanged files. On any branch other than `ref`, HEAD counts as detached."""
+    """Read the items that are synced between git directories: `ref`, HEAD and the merge state.
+
+    If HEAD is on a branch other than `ref`, it is reported as detached.
+    """
     items = {ref: ref_files.resolve(common_dir, ref)} if ref else {}
     is_on_branch = ref is not None and ref_files.head_ref(git_dir) == ref
     items["HEAD"] = f"{SYMBOLIC}{ref}" if is_on_branch else ref_files.head_commit(git_dir)
@@ -221,7 +236,7 @@ def _commits(items: dict[str, str | None]) -> list[str]:
 
 
 def _signature(git_dir: Path) -> str | None:
-    """Return a text that changes whenever the index does, or None if there is no index."""
+    """Return a fingerprint of the git index in `git_dir`, or None if there is no index."""
     with suppress(OSError), untrusted_files.open_file(git_dir, "index") as file:
         status = os.fstat(file.fileno())
         file.seek(max(0, status.st_size - _CHECKSUM_BYTES))

@@ -34,12 +34,13 @@ def receive(
     Args:
         clone: The destination.
         source: The agent's git directory.
-        quarantine: A directory that only Tessera can write. It keeps its copies for the next call.
+        quarantine: A directory that only Tessera can write. The agent's object files are copied here, and
+            kept for the next call.
         wanted: Revisions in the form `ID^{TYPE}`.
         known: Commits that the clone has. They only shorten the search.
 
     Raises:
-        InvalidObjects: Nothing was added.
+        InvalidObjects: An object is missing, corrupt or malformed. The clone is unchanged.
     """
     _copy_lfs_files(source, clone.lfs_store)
     _copy_object_files(source, quarantine)
@@ -65,7 +66,7 @@ def receive(
 
 
 def _copy_object_files(source: Path, quarantine: Path) -> None:
-    """Copy regular files only, so that git follows no link and no list of further object directories."""
+    """Copy the agent's loose objects and packs to `quarantine`, skipping links and git alternates."""
     for name in ("info", "pack"):
         (quarantine / "objects" / name).mkdir(parents=True, exist_ok=True)
     for name in filter(_OBJECT_FILE.fullmatch, untrusted_files.files(source, "objects")):
@@ -80,7 +81,7 @@ def _copy_object_files(source: Path, quarantine: Path) -> None:
 
 
 def _copy_lfs_files(source: Path, store: Path) -> None:
-    """Add the Git LFS files whose content matches their name to the user's store."""
+    """Copy the agent's Git LFS files to the LFS directory `store`, skipping any with a wrong hash."""
     for name in filter(_LFS_FILE.fullmatch, untrusted_files.files(source, "lfs/objects")):
         if not (copy := store / name.removeprefix("lfs/")).exists():
             copy.parent.mkdir(parents=True, exist_ok=True)

@@ -24,7 +24,10 @@ _ATTEMPT: Final = re.compile(r"(.+)[+~]\d+")  # the directory of an attempt: TAS
 
 
 def adopt(checkout: Checkout, clone: Clone, worktrees: Worktrees) -> None:
-    """Move all such worktrees. If this is interrupted, the next call continues."""
+    """Move the worktrees that earlier releases kept in `.tessera` to the private clone.
+
+    If the move is interrupted, the next call continues it.
+    """
     control = checkout.root / CONTROL_DIRECTORY
     with locked(clone.state / "legacy.lock"):
         marker = control / "worktrees.changing"  # points to a worktree that was half created or half removed
@@ -47,7 +50,7 @@ def adopt(checkout: Checkout, clone: Clone, worktrees: Worktrees) -> None:
 
 
 def _belongs_to(path: Path, git_dir: Path) -> bool:
-    """Return True if `path` is a live worktree with this git directory, such as one of another checkout."""
+    """Return True if `path` is an existing worktree whose `.git` file points to `git_dir`."""
     with suppress(OSError):
         link = (path / ".git").read_text().removeprefix("gitdir:").strip()
         return (path / link).resolve() == git_dir

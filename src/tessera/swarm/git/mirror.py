@@ -1,10 +1,11 @@
-"""Keep a worktree's processes from misdirecting Tessera's git, which runs outside the sandbox.
+"""Protect Tessera's git commands, which run outside the sandbox, from symlink races.
 
-Git checks a path and then opens it. A running process could replace a directory with a symbolic link in
-between. While there may be one, git therefore works on a mirror of hard links that no sandbox can reach.
+Git checks a path and then opens it. In between, a process in the worktree could replace a directory with a
+symbolic link. While such processes may be running, git therefore works on a mirror: a hard-linked copy of the
+worktree that no sandbox can reach.
 
-Confining git would not be enough, because it could still be misdirected into its own config. Neither would
-stopping the processes, which a timer can continue.
+Sandboxing git would not be enough, because a link could still lead git into its own config. Pausing the
+processes would not be enough either, because they can set a timer that sends SIGCONT.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ _Listing = dict[bytes, int]  # the inode number of each path, with parents first
 
 
 class Mirror:
-    """Provides the directory in which Tessera's git sees a worktree's files."""
+    """A hard-linked copy of a worktree, which git uses while untrusted processes are running."""
 
     def __init__(self, worktree: Path, path: Path, git_dir: Path) -> None:
         self._worktree = worktree
@@ -55,7 +56,11 @@ class Mirror:
 
     @contextmanager
     def files_for(self, command: str, directory: Path) -> Iterator[Path]:
-        """Yield the work tree for a git command that is meant for `directory`, which is in the worktree."""
+        """Context manager that yields the directory in which to run the git subcommand `command`.
+
+        This is normally `directory` itself. While untrusted processes are running, it is the matching
+        directory in the worktree's hard-linked copy, and git's changes are copied back on exit.
+        """
         if command in _IGNORE_FILES:
             yield directory
         elif not (self._journal.exists() or self._has_processes()):
@@ -85,7 +90,7 @@ class Mirror:
         return any(started(int(pid)) == start for pid, _, start in identities)
 
     def _update(self) -> _Listing:
-        """Give the mirror the worktree's directories, files and symbolic links, and return its listing."""
+        """Update the hard-linked copy to match the worktree. Return each copied path's inode number."""
         self._path.mkdir(parents=True, exist_ok=True)
         wanted, present = _listing(self._worktree), _listing(self._path)
         for name in reversed(list(present)):
@@ -97,7 +102,10 @@ class Mirror:
         return present
 
     def _add(self, name: str, inode: int) -> int | None:
-        """Add a path to the mirror and return its inode number, or None if it is no longer a file or link."""
+        """Add the worktree's path `name` to the hard-linked copy, and return its inode number.
+
+        Return None if the path has disappeared or is a special file, such as a pipe.
+        """
         target = self._path / name
         if inode == _DIRECTORY:
             target.mkdir()
@@ -113,7 +121,10 @@ class Mirror:
         return None
 
     def _copy_back(self) -> None:
-        """Apply git's changes to the worktree. Git never writes into a file, so each has a new inode."""
+        """Apply the changes that git made in the hard-linked copy to the real worktree.
+
+        Git replaces files instead of editing them, so a changed file is recognized by its new inode number.
+        """
         if not self._journal.exists():
             return
         before, after = msgspec.msgpack.decode(self._journal.read_bytes()), _listing(self._path)
@@ -176,7 +187,11 @@ def _listing(root: Path) -> _Listing:
 
 @contextmanager
 def _ending_stalls(root: Path) -> Iterator[None]:
-    """If the block is slow, remove the named pipes that git may be waiting for, such as a `.gitignore`."""
+    """Context manager that keeps git from hanging on a named pipe under `root`.
+
+    An agent can create a pipe with a name that git reads, such as `.gitignore`. If the `with` block runs for
+    more than a second, such pipes are removed.
+    """
     done = threading.Event()
 
     def watch() -> None:

@@ -1,7 +1,8 @@
-"""Find out whether a task's commit has landed, even if it was squashed or rebased.
+"""Find out whether a task's commit is in the target branch, even if it was squashed or rebased.
 
-A squashed or rebased commit is not an ancestor of the target. Its replacement therefore names it in a
-trailer. The target's history alone then shows what has landed, on any machine and after any crash.
+A squashed or rebased commit is not an ancestor of the target branch, so the replacement commit names the
+original in a `Source-Commit` trailer. The branch's history alone then shows what was merged, on any machine
+and after any crash.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _SOURCE: Final = re.compile(rf"^{SOURCE_TRAILER}: ([0-9a-f]+)$", re.MULTILINE)
 def replacements(git: Git, tip: str, *since: str) -> dict[str, str]:
     """Map each squashed or rebased commit to its replacement in the history of `tip`.
 
-    The history of the commits `since` is not searched. Those commits need not exist.
+    The search stops at any commit in `since`. Commits in `since` that do not exist are ignored.
     """
     entries = git.fields(
         *("log", "-z", "--format=%H%n%B", "--fixed-strings", f"--grep={SOURCE_TRAILER}: "),
@@ -31,15 +32,18 @@ def replacements(git: Git, tip: str, *since: str) -> dict[str, str]:
 
 
 def automatic_merge_message(subject: str, tree: str) -> str:
-    """Return the message for a merge that has no changes of its own. The tree shows if it was amended."""
+    """Return the commit message for an automatic merge, one with no manual changes.
+
+    A trailer records `tree`. If the commit is later amended, its tree no longer matches the trailer.
+    """
     return f"{subject}\n\n{_TREE_TRAILER}: {tree}"
 
 
 def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *since: str) -> list[str]:
-    """Return the ancestors of `commit` whose changes are in `tip` only as a squashed or rebased copy.
+    """Return the ancestors of `commit` whose changes reached `tip` only through a squash or rebase.
 
-    They must count as merged, or they would conflict with that copy. They are the landed commits among
-    `includes`, and the automatic merges of landed commits.
+    The caller must treat these as merged, or they would conflict with their own copies. The candidates are
+    `includes` (other tasks' commits that `commit` builds on) and Tessera's automatic merges of those commits.
     """
     replaced = replacements(git, tip, *since) if includes else {}
     parts = [part for part in includes if part in replaced and git.is_ancestor(part, commit)]
@@ -56,7 +60,7 @@ def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *si
 
 
 def landed_as(git: Git, commit: str, tip: str, *since: str) -> str | None:
-    """Return the commit that brought `commit` into the history of `tip`, or None if it has not landed.
+    """Return the commit that brought `commit` into the history of `tip`, or None if it is unmerged.
 
     `since` are commits that predate the work, such as its base. They only shorten the search.
     """

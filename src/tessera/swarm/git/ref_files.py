@@ -38,12 +38,15 @@ def resolve(git_dir: Path, ref: str) -> str | None:
 
 
 def head_commit(git_dir: Path) -> str | None:
-    """Return the object id to which HEAD leads, or None."""
+    """Return the commit id that HEAD resolves to, or None."""
     return resolve(git_dir, head_ref(git_dir) or "HEAD")
 
 
 def loose_commit(git_dir: Path, revision: str) -> str | None:
-    """Return the commit of HEAD or of a full branch name if a file holds it. Otherwise return None."""
+    """Resolve `HEAD` or `refs/heads/NAME` to a commit id, using only loose ref files.
+
+    Return None if the ref is packed, missing or invalid.
+    """
     value = text(git_dir, "HEAD") if revision == "HEAD" else SYMBOLIC + revision
     if value and value.startswith(SYMBOLIC):
         ref = value.removeprefix(SYMBOLIC)
@@ -52,7 +55,10 @@ def loose_commit(git_dir: Path, revision: str) -> str | None:
 
 
 def is_absent(git_dir: Path, name: str) -> bool:
-    """Return True if a branch certainly does not exist. A name that ends in a slash means any below it."""
+    """Return True if the branch `name` certainly does not exist, and False if it exists or might.
+
+    If `name` ends in a slash, check that no branch has that prefix.
+    """
     if not _BRANCH.fullmatch(name):
         return False
     common = _common(git_dir)

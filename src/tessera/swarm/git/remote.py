@@ -1,4 +1,4 @@
-"""The remote that a swarm follows.
+"""Fetch from and push to the git remote that a swarm uses.
 
 Fetches and pushes run in the user's repository, so credentials, URL rewrites and Git LFS work as they do for
 the user. Finished work travels between machines as `refs/tessera/finished/COMMIT`. These refs are not
@@ -35,7 +35,10 @@ class PushRejected(GitError):
 
 
 def is_configured(checkout: Checkout, name: str) -> bool:
-    """Return True for a remote's name and False for a URL or path. Raise `InvalidRequest` otherwise."""
+    """Return True if `name` is a configured git remote, and False if it is a URL or path.
+
+    Raise `InvalidRequest` if it looks like a remote's name but no such remote exists.
+    """
     if name in checkout.git.text("remote").split():
         return True
     if not {":", "/"} & set(name):
@@ -78,9 +81,11 @@ class Remote:
         return commit
 
     def push(self, commit: str, branch: str, *, replacing: str | None = None) -> None:
-        """Move the remote's branch to a commit of the clone. `pre-push` runs only without a sandbox.
+        """Push `commit` from the private clone to `branch` on the remote.
 
-        Without `replacing`, the push must be a fast-forward. With it, the branch must be at that commit.
+        The push must be a fast-forward, unless `replacing` is given. In that case it is forced, provided that
+        the remote branch is still at `replacing`. The `pre-push` hook runs only if the sandbox is off.
+
         Raise `PushRejected` if the push is rejected, and `GitError` if the remote is unreachable.
         """
         self._clone.export_commit(commit)
@@ -103,14 +108,20 @@ class Remote:
             self._push("--", self.name, f"{ref}:{HEADS}{branch}")
 
     def skips_hook(self) -> bool:
-        """Return True if `push` does not run a `pre-push` hook that does more than upload Git LFS files."""
+        """Return True if the user has a `pre-push` hook that is skipped because the sandbox is on.
+
+        The standard Git LFS hook does not count, because Tessera uploads LFS files itself.
+        """
         hook = self._checkout.hooks_directory() / "pre-push" if self._clone.is_sandboxed else None
         if hook is None or not os.access(hook, os.X_OK):
             return False
         return not _LFS_HOOK.fullmatch(content_of(hook))
 
     def last_dropped_commit(self, branch: str, local: str, remote: str) -> str | None:
-        """Return the newest commit of the local branch that the remote's branch once had and has lost."""
+        """Return the newest local commit that was removed from the remote branch, as by a force push.
+
+        Return None if there is no such commit.
+        """
         tracking = [f"refs/remotes/{self.name}/{branch}"] if self._is_configured else []
         newest = None
         for ref in filter(self._git.resolve, (*tracking, self._fetched_ref(branch))):
@@ -120,21 +131,24 @@ class Remote:
         return newest
 
     def explain_dropped_commit(self, branch: str, commit: str) -> str:
-        """Explain how to remove the result of `last_dropped_commit` from the local branch."""
+        """Return advice on removing local commits that a force push removed from the remote branch.
+
+        `commit` is the newest of those commits.
+        """
         return (
             f"it has commits that were removed from {branch} on {self.label}. To remove them here too, run:"
             f" git rebase --onto {self._fetched_ref(branch)} {commit[:12]} {branch}"
         )
 
     def track(self, branch: str, commit: str) -> None:
-        """Update the remote-tracking branch, as `git pull` would have when it fetched `commit`."""
+        """Fast-forward the user's remote-tracking branch to `commit`, as `git fetch` would."""
         tracking = f"refs/remotes/{self.name}/{branch}"
         current = self._git.resolve(tracking) if self._is_configured else None
         if current not in (None, commit) and self._git.is_ancestor(current, commit):
             self._git.succeeds("update-ref", tracking, commit, current)
 
     def push_work(self, commit: str) -> None:
-        """Make a finished commit of the user's repository available to other machines."""
+        """Push the commit that an agent submitted to a hidden ref, so other machines can fetch it."""
         with _hiding_credentials():
             self._push_lfs_files(commit)
             self._push("--", self.name, f"{commit}:{WORK_REFS}{commit}")
@@ -146,7 +160,7 @@ class Remote:
         return self._clone.import_commit(commit)
 
     def delete_work(self, commits: Collection[str]) -> None:
-        """Delete the refs of work that has landed. A failure only leaves unused refs behind."""
+        """Delete the remote's hidden refs for `commits` once they are merged. Failures are ignored."""
         refspecs = [f":{WORK_REFS}{commit}" for commit in commits]
         if refspecs:
             self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
@@ -159,9 +173,10 @@ class Remote:
             self._git.succeeds("update-ref", "-d", self._fetched_ref(branch))
 
     def _push(self, *arguments: str, hooks: bool = False) -> None:
-        """Run `git push`, and again if the ref has moved meanwhile, because this push may have moved it.
+        """Run `git push`, and retry once if it fails with "cannot lock ref".
 
-        Over HTTP, git repeats a request whose response was lost, and the remote then rejects the repetition.
+        Over HTTP, git resends a request whose response was lost. The remote rejects the duplicate with that
+        error, even though the first request succeeded.
         """
         try:
             self._git.run(*_PUSH, *arguments, hooks=hooks, timeout=NETWORK_SECONDS)
@@ -182,7 +197,7 @@ class Remote:
 
 @contextmanager
 def _pushing() -> Iterator[None]:
-    """Raise `PushRejected` for an error of git, unless the remote is unreachable."""
+    """Context manager that turns a `GitError` into `PushRejected`, except for connection failures."""
     try:
         with _hiding_credentials():
             yield

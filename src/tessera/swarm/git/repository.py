@@ -31,8 +31,9 @@ class Repository:
     ) -> None:
         """Open the checkout that contains `directory`, and create its private clone if necessary.
 
-        `say` receives messages for the user. Agents get no credentials of `forge`, or else of the forge in
-        the checkout's `swarm.toml`. Raise `InvalidRequest` if the checkout is unusable.
+        `say` receives messages for the user. The credentials of `forge` are hidden from agents, and `forge`
+        defaults to the forge in the checkout's `swarm.toml`. Raise `InvalidRequest` if the checkout is
+        unusable.
         """
         self.landing = landing or Landing()
         self.uses_pull_requests = uses_pull_requests(forge)  # then unpushed commits are never used
@@ -56,7 +57,7 @@ class Repository:
 
     @property
     def target(self) -> str:
-        """The branch from which tasks start and in which they land.
+        """The target branch: tasks start from it and are merged into it.
 
         The default is the branch that is checked out when this is first read.
         """
@@ -91,7 +92,8 @@ class Repository:
     def starting_point(self) -> str:
         """Fetch, and return the commit from which a new task starts.
 
-        This is the remote's branch, unless the local branch contains it. Raise `GitError` if the remote is
+        This is normally the tip of the remote's target branch. The local target branch is used instead if
+        there is no remote, or if it is ahead and pull requests are off. Raise `GitError` if the remote is
         unreachable.
         """
         remote = self.remote.fetch(self.target) if self.remote else None
@@ -106,7 +108,11 @@ class Repository:
         return local if is_ahead and not has_dropped else remote
 
     def replaces_remote(self, local: str, remote: str) -> bool:
-        """Return True if `force` is set and the user has rewritten commits that the remote still has."""
+        """Return True if the local target branch should be force-pushed over the remote branch.
+
+        This requires `force` under `[landing]`, and that the remote has only commits that the user has since
+        rewritten locally.
+        """
         git = self.checkout.git
         if not self.landing.force or git.is_ancestor(remote, local):
             return False

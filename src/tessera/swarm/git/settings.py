@@ -39,7 +39,11 @@ _MERGE_ELSEWHERE: Final = (
 
 
 def for_sandbox(settings: Iterable[Setting]) -> Iterator[Setting]:
-    """Yield the settings that affect what a commit contains. None has credentials or asks for a signature."""
+    """Yield the user's git settings that are safe inside a sandbox.
+
+    These are mainly the settings that affect a commit's content. Credentials are removed, and signing is
+    turned off.
+    """
     for key, value in settings:
         if _URL.fullmatch(key):
             yield key, URL_SECRETS.sub("", value)
@@ -49,7 +53,7 @@ def for_sandbox(settings: Iterable[Setting]) -> Iterator[Setting]:
 
 
 def without_credentials(settings: Iterable[Setting]) -> Iterator[Setting]:
-    """Yield the settings without the logins in HTTP URLs, and without helpers, headers and cookies."""
+    """Yield `settings` without credential helpers, extra HTTP headers, cookies and logins in URLs."""
     for key, value in settings:
         if not _CREDENTIALS.fullmatch(key):
             yield _HTTP_LOGIN.sub(r"\1", key), _HTTP_LOGIN.sub(r"\1", value)
@@ -58,9 +62,9 @@ def without_credentials(settings: Iterable[Setting]) -> Iterator[Setting]:
 def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) -> Iterator[Setting]:
     """Yield overrides that keep a worktree's files from deciding what git executes or connects to.
 
-    Git starts the user's filters, merge drivers, signers and helpers in the worktree, where a relative
-    path would name an agent's script. They get the files of the checkout at `root` instead. Git LFS runs
-    in `lfs_directory`, so that it reads the `.lfsconfig` there.
+    Git normally starts the user's filters, merge drivers, signers and credential helpers in the worktree,
+    where a relative path could name an agent's script. The overrides resolve such paths against the user's
+    checkout at `root`. Git LFS is run in `lfs_directory`, so that it reads the `.lfsconfig` there.
     """
     effective = dict(settings)
     for key, value in effective.items():
@@ -91,7 +95,10 @@ def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) ->
 
 
 def words_of_command(key: str, value: str) -> list[str]:
-    """Return everything that could be a path in a setting, if that names a program which git runs."""
+    """Return the words that might be file paths in a git setting whose value is a command.
+
+    Return an empty list if `key` is not a setting that git executes.
+    """
     kinds = (_FILTER, _MERGE_DRIVER, _PROGRAM, _COMMAND, _CREDENTIAL_HELPER, _TRANSFER)
     if not any(kind.fullmatch(key) for kind in kinds):
         return []
@@ -119,7 +126,7 @@ def quoted(text: str) -> str:
 
 
 def _anchored(command: str, root: Path) -> str:
-    """Make the words of a shell command absolute that are relative paths of files in the checkout."""
+    """Rewrite the relative file paths in a shell command as absolute paths under `root`."""
 
     def anchor(match: re.Match[str]) -> str:
         word = match[2]

@@ -24,7 +24,10 @@ _COPIED: Final = ("HEAD", "index", "config", "packed-refs", "refs", "shallow")
 
 
 def why_files_cannot_land(worktree: Worktree) -> str | None:
-    """Explain why a directory's changes cannot be committed to the branch, or return None if all can."""
+    """Explain why the changes in a submodule or nested repository of `worktree` cannot be merged.
+
+    Return None if there are no such changes.
+    """
     for name in _nested(worktree):
         if name not in (ref_files.text(worktree.path, FILE) or ""):
             return (
@@ -41,10 +44,13 @@ def unsaved(worktree: Worktree) -> list[str]:
 
 
 def check_out(worktree: Worktree, base: str) -> str | None:
-    """Check out the submodules that the user's checkout has initialized, without leftover files.
+    """Check out fresh copies of the submodules that the user's checkout has initialized.
 
-    No process may be running in the worktree. Return an explanation if the checkout fails and a submodule has
-    changed since `base`. In that case the branch records a commit that no other clone could fetch.
+    Existing files in the submodule directories are deleted first. The caller must ensure that no process is
+    running in the worktree.
+
+    If the checkout fails and the branch has changed a submodule since `base`, return a message that blames an
+    unfetchable submodule commit. Otherwise return None.
     """
     if not os.path.lexists(worktree.path / FILE):
         return None
@@ -67,7 +73,7 @@ def check_out(worktree: Worktree, base: str) -> str | None:
 
 
 def _hand_over(worktree: Worktree, name: str) -> None:
-    """Point a submodule at a copy of its repository, so that no command can change Tessera's."""
+    """Give the agent its own copy of a submodule's git directory, to protect Tessera's original."""
     source = _git_dir(worktree, name)
     if source is None or not source.is_relative_to(worktree.git_dir):
         return

@@ -1,4 +1,4 @@
-"""Fast-forward the target branch in the user's repository, with its files if it is checked out.
+"""Fast-forward the target branch in the user's repository, and any checkout of that branch.
 
 Why: docs/decisions/swarm.md#git-may-be-killed-too
 """
@@ -27,7 +27,7 @@ _REFUSED: Final = re.compile(r"^Aborting$|\.lock'", re.MULTILINE)  # git has not
 
 
 class Move(Struct, frozen=True):
-    """The journal entry for a fast-forward that has started."""
+    """A fast-forward in progress, saved to disk so that it can be undone after a crash."""
 
     branch: str
     directory: str | None = field(name="folder")  # where the branch is checked out
@@ -36,7 +36,7 @@ class Move(Struct, frozen=True):
 
 
 class TargetBranch:
-    """A branch of the user's repository that only ever moves forward, and never over the user's changes."""
+    """The user's target branch. Tessera only fast-forwards it, and never overwrites local changes."""
 
     def __init__(self, checkout: Checkout, clone: Clone, name: str) -> None:
         self.name = name
@@ -44,7 +44,7 @@ class TargetBranch:
         self._clone = clone
 
     def obstacle(self, changed: Sequence[str], added: Sequence[str]) -> str | None:
-        """Explain what the user must do before these files can be changed and added, or return None."""
+        """Explain what prevents a fast-forward that touches these files, or return None if nothing does."""
         if self._is_being_rewritten():
             return f"a rebase or bisect of {self.name} is in progress: finish or abort it"
         directory = self._checkout.checked_out_in(self.name)
@@ -128,7 +128,10 @@ class TargetBranch:
         self._journal.unlink()
 
     def _is_being_rewritten(self) -> bool:
-        """Return True during a rebase or bisect of the branch, whose `--abort` would undo a landing."""
+        """Return True if the user is rebasing or bisecting the target branch.
+
+        A merge made during that time would be undone if the user aborted the operation.
+        """
         for git_dir in (self._checkout.common_dir, *self._checkout.linked_worktrees()):
             for name in ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START"):
                 with suppress(FileNotFoundError):
@@ -138,7 +141,7 @@ class TargetBranch:
 
 
 def _restore_files(git: Git, move: Move) -> None:
-    """Restore the files that git had started to replace. A file that the user has edited since stays."""
+    """Undo the file changes of an interrupted fast-forward. Later edits by the user are kept."""
     assert move.directory is not None
     changes = git.fields("diff-tree", "-r", "-z", "--name-status", "--no-renames", move.before, move.after)
     for status, name in zip(changes[::2], changes[1::2], strict=True):

@@ -58,10 +58,10 @@ class Worktree:
         path: The directory with the files.
         git_dir: Tessera's git directory for the worktree. It is deleted with the worktree, so it is also the
             place for Tessera's notes about the worktree.
-        agent: The repository of the commands that run in the worktree.
-        git: Runs Tessera's commands. They see the agent's commits and index, and the agent sees theirs.
-        mirror: Protects Tessera's commands from the worktree's running processes.
-        private: The parent of the other directories that only this worktree's commands use.
+        agent: The separate git directory for the agent and other untrusted commands.
+        git: Runs Tessera's git commands, and syncs their commits and index with `agent`.
+        mirror: A hard-linked copy of the files, which `git` uses while untrusted processes are running.
+        private: The directory for this worktree's private data, including `agent` and `mirror`.
     """
 
     def __init__(self, clone: Clone, name: str) -> None:
@@ -80,7 +80,10 @@ class Worktree:
         self.git = replace(git, synchronize=self.synchronize)
 
     def synchronize(self) -> None:
-        """Exchange changes with the agent's repository, creating it if necessary. Every command does this."""
+        """Sync HEAD, the branch and the index between the agent's and Tessera's git directories.
+
+        The agent's git directory is created if necessary. `self.git` calls this before every git command.
+        """
         try:
             if self.git_dir.exists() and not self._guard.exists():
                 script = _GUARD.format(git_dir=shlex.quote(str(self.git_dir)))
@@ -96,7 +99,10 @@ class Worktree:
         self.agent.configure(is_sandboxed=is_sandboxed)
 
     def refresh_agent(self) -> None:
-        """Show the agent the clone's current refs, and end any operation that it has left unfinished."""
+        """Update the agent's git directory with the private clone's current refs.
+
+        The state of any unfinished rebase, cherry-pick or bisect is discarded.
+        """
         self.synchronize()
         self.agent.forget_operations()
         self.agent.refresh(keep=filter(None, [self._exchange.branch_ref()]))
@@ -121,7 +127,7 @@ class Worktree:
         return (ref_files.head_ref(self.agent.path) or "").removeprefix(HEADS) or None
 
     def repair_link(self) -> None:
-        """Connect the directory to the agent's repository, and undo damage that a command has left."""
+        """Restore the worktree's `.git` file if an agent has changed it, and remove stale git locks."""
         content = os.fsencode(f"gitdir: {self.agent.path}\n")
         if untrusted_files.read(self.path, ".git", len(content)) != content:
             state_directory.remove_tree(self.path / ".git")
@@ -146,7 +152,7 @@ class Worktree:
 
     @contextmanager
     def staged_since(self, base: str) -> Iterator[None]:
-        """Point HEAD at `base` during the block, so that all later changes appear staged.
+        """Context manager that points HEAD at `base`, so that all changes since `base` appear staged.
 
         Everything must be committed on a branch. If this process is killed, call `recover_head`.
         """
@@ -161,7 +167,7 @@ class Worktree:
             (self.git_dir / _REAL_HEAD).unlink()
 
     def recover_head(self) -> None:
-        """Check out the branch again if a process was killed inside `staged_since`."""
+        """Check out the task's branch again if a crash left HEAD temporarily pointing at its base."""
         if ref := content_of(self.git_dir / _REAL_HEAD).decode():
             self.git.run("symbolic-ref", "HEAD", ref)
             self.git.run("read-tree", "--reset", "-u", "HEAD")
@@ -201,7 +207,11 @@ class Worktree:
         return bool(changed or self._untracked() or self.staged_files())
 
     def stage(self, *, new_files: bool = True) -> None:
-        """Stage all changes, except in files that only look modified or that only setup has changed."""
+        """Stage the agent's changes.
+
+        Files that only the setup command changed are skipped. So are files that git reports as modified only
+        because of line-ending rules.
+        """
         self._mark_generated()
         self._reveal_hidden_files()
         pathspecs = [".", *(f":(exclude,literal){name}" for name in self._untouched())]
@@ -212,7 +222,10 @@ class Worktree:
         )
 
     def _reveal_hidden_files(self) -> None:
-        """Clear the index flags that make git overlook changes. Absent sparse files keep theirs."""
+        """Clear the assume-unchanged and skip-worktree flags, which make git overlook changes.
+
+        Files that a sparse checkout omits stay marked as skip-worktree.
+        """
         entries = [(entry[0], entry[2:]) for entry in self.git.fields("ls-files", "-v", "-z")]
         assumed = [name for tag, name in entries if tag in "hs"]
         skipped = [name for tag, name in entries if tag in "Ss" and os.path.lexists(self.path / name)]
@@ -232,8 +245,8 @@ class Worktree:
     def commit(self, message: str, *, sign: bool = False, amend: bool = False) -> bool:
         """Commit what is staged, without hooks. Return False if there was nothing to commit.
 
-        If signing fails, the commit is made unsigned, so that no work is lost. Landing never adds such a
-        commit to a signed history.
+        If signing fails, the commit is made unsigned so that no work is lost. When signing is required, the
+        merge worker never adds an unsigned commit to the target branch.
         """
         if not (amend or self.is_merging() or self.staged_files()):
             return False
@@ -246,11 +259,12 @@ class Worktree:
 
     @contextmanager
     def generating(self) -> Iterator[None]:
-        """Keep what the block, such as a setup command, creates or changes out of later commits.
+        """Context manager that excludes the file changes made inside the `with` block from commits.
 
-        New files become ignored in this worktree. Changes to tracked files, such as a rewritten lock file,
-        are left out unless the file changes again. Uncommitted work from before the block is not affected.
-        If this process is killed during the block, the next `generating` or `stage` completes the job.
+        Use it around a setup command. New files become ignored in this worktree. Changes to tracked files,
+        such as a rewritten lock file, are left out unless the file changes again. Earlier uncommitted work is
+        not affected. If this process is killed inside the block, the next `generating` or `stage` records the
+        changes.
         """
         if self.is_empty():  # with a repaired link, it would look as if an agent had deleted every file
             self.path.mkdir(parents=True, exist_ok=True)
@@ -265,7 +279,10 @@ class Worktree:
             self._mark_generated()
 
     def _mark_generated(self) -> None:
-        """Record the changes since `generating` began as generated, unless that is done already."""
+        """Record which files the last setup command created or changed, so that commits exclude them.
+
+        Do nothing if they are already recorded.
+        """
         if not (self.git_dir / _EARLIER_WORK).exists() or self.is_empty():
             return
         work = set(os.fsdecode((self.git_dir / _EARLIER_WORK).read_bytes()).split("\0")[:-1])
@@ -288,12 +305,12 @@ class Worktree:
         self.agent.ignore(os.fsencode("/" + _PATTERN_SYNTAX.sub(r"\\\1", name)) for name in names)
 
     def record_copied_files(self, names: Iterable[str]) -> None:
-        """Record the paths of the user's ignored files that belong in this worktree but in no commit."""
+        """Record which git-ignored files, such as `.env`, were copied here and must not be committed."""
         with atomic_write(self.git_dir / _COPIED, sync=False) as file:
             file.write(joined(names))
 
     def copied_files(self) -> set[str]:
-        """Return the paths that were passed to `record_copied_files`."""
+        """Return the paths of the git-ignored files that were copied here from the user's checkout."""
         return set(os.fsdecode(content_of(self.git_dir / _COPIED)).split("\0")[:-1])
 
     def files_with_conflict_markers(self, base: str) -> list[str]:
@@ -326,7 +343,7 @@ class Worktree:
         return [name for _, name in changes if name not in conflicts]
 
     def _untouched(self) -> list[str]:
-        """Return the files that differ from the index although no agent has changed them."""
+        """Return the files that git reports as modified only because of setup or line-ending rules."""
         generated: dict[bytes, bytes] = {}
         with suppress(OSError, msgspec.DecodeError):
             generated = msgspec.msgpack.decode((self.git_dir / _GENERATED).read_bytes())
@@ -338,9 +355,10 @@ class Worktree:
         ]
 
     def _unnormalized(self, modified: list[str]) -> list[str]:
-        """Return the modified files that have exactly the bytes and mode of their index entry.
+        """Return the files in `modified` that are in fact byte-for-byte identical to the index.
 
-        Such a file was committed before `.gitattributes` asked for other line endings.
+        Git reports such a file as modified if it was committed before `.gitattributes` required other line
+        endings.
         """
         if not modified:
             return []
@@ -369,7 +387,10 @@ def _fingerprint(root: Path, name: str) -> bytes:
 
 
 def _mode_and_id(root: Path, name: str, *, like: str) -> tuple[str, str] | None:
-    """Return the mode and id that git gives to a regular file's exact bytes. `like` is any object id."""
+    """Return a regular file's git mode and blob id, computed without filters. None if unreadable.
+
+    `like` is a sample object id, whose length selects SHA-1 or SHA-256.
+    """
     with suppress(OSError), untrusted_files.open_file(root, name) as file:
         status = os.fstat(file.fileno())
         digest = hashlib.new("sha1" if len(like) == 40 else "sha256", b"blob %d\0" % status.st_size)

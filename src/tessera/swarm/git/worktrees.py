@@ -34,7 +34,7 @@ _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
 
 class TaskBranch(Struct, frozen=True):
-    """Where one attempt at a task works. This is stored in checkpoints."""
+    """The worktree path, branch and base commit of one attempt at a task. Stored in checkpoints."""
 
     path: str
     branch: str
@@ -59,7 +59,7 @@ class Worktrees:
         return worktree if (worktree.git_dir / COMPLETE).exists() else None
 
     def all(self) -> list[Worktree]:
-        """Return the worktrees that can hold work, sorted by name."""
+        """Return all complete worktrees except the merge queue's check worktree, sorted by name."""
         found = (self.find(name) for name in self._names() if name != CHECK_WORKTREE)
         return [worktree for worktree in found if worktree]
 
@@ -108,10 +108,10 @@ class Worktrees:
 
     @contextmanager
     def creating(self, name: str, commit: str, task_id: str) -> Iterator[tuple[Worktree, int]]:
-        """Register an empty worktree for the block to fill, and yield it with the descriptor of its lock.
+        """Context manager that registers an empty worktree and yields `(worktree, lock_fd)`.
 
-        The git directory appears in one rename. `git worktree add` creates it in steps, and a concurrent
-        fetch or commit can fail on the intermediate state.
+        The `with` block must check out the files. `git worktree add` is avoided because it creates the git
+        directory in steps, which can break a concurrent fetch or commit.
         """
         worktree, partial = Worktree(self._clone, name), self._clone.state / "worktree.partial"
         with locked(self._clone.state / "worktrees.lock"):
@@ -144,7 +144,7 @@ class Worktrees:
     def save(self, worktree: Worktree, message: str) -> None:
         """Commit everything in a worktree, and copy its branch to the user's repository.
 
-        Commits that are on no branch get one, so that they outlive the worktree.
+        A new branch is created for commits that are on no branch, so that they outlive the worktree.
         """
         if worktree.name.startswith((PLAN_WORKTREE, REVIEW_WORKTREE)):
             return
@@ -164,7 +164,10 @@ class Worktrees:
             self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
     def _publish_abandoned_branch(self, worktree: Worktree, current: str | None) -> None:
-        """Publish the attempt's branch if HEAD has left it, as it does during a rebase."""
+        """Copy the attempt's branch to the user's repository if that branch is no longer checked out.
+
+        This preserves the work of an agent that stopped in the middle of a rebase, for example.
+        """
         file = worktree.git_dir / BRANCH_FILE
         if file.exists() and (branch := file.read_text()) != current:
             commit = worktree.git.resolve(HEADS + branch)
@@ -172,7 +175,7 @@ class Worktrees:
                 self._branches.publish(branch, commit)
 
     def detach(self, worktree: Worktree, message: str) -> None:
-        """Save a worktree's files, and leave its branch. The worktree stays."""
+        """Commit a worktree's changes to its branch, and then detach HEAD. The worktree is kept."""
         self.save(worktree, message)
         head = worktree.head()
         (worktree.git_dir / _DETACHED_AT).write_text(head)
@@ -181,14 +184,17 @@ class Worktrees:
 
     @staticmethod
     def _was_detached_at(worktree: Worktree, commit: str) -> bool:
-        """Return True if `detach` has saved this commit. Its branch may have been squashed and deleted."""
+        """Return True if the worktree was detached at `commit`, which means that it was already saved.
+
+        No branch may contain `commit` any more, because branches are deleted after a squash merge.
+        """
         file = worktree.git_dir / _DETACHED_AT
         return file.exists() and file.read_text() == commit
 
     def remove(self, worktree: Worktree, message: str, before_removal: Callable[[], object]) -> None:
-        """Save a worktree's files, call `before_removal`, and delete the worktree.
+        """Commit a worktree's changes to a branch, call `before_removal`, and delete the worktree.
 
-        A worktree stays if it has work that no branch can hold, such as a nested repository.
+        The worktree is kept if a submodule or nested repository in it has unsaved work.
         """
         with suppress(FileNotFoundError), _directory_lock(worktree, wait=True):
             if self.find(worktree.name) is None:

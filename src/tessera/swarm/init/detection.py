@@ -27,7 +27,7 @@ _LOCAL_FILES: Final = (".env*", ".npmrc", ".claude/settings.local.json", "CLAUDE
 
 
 class Detected(Struct, frozen=True):
-    """The settings that suit a checkout."""
+    """The `swarm.toml` settings that were detected from a checkout's files."""
 
     toolchains: tuple[Toolchain, ...]
     setup: str | None
@@ -89,7 +89,7 @@ def _toolchains_in(directory: Directory) -> list[Toolchain]:
 
 
 def _moved_to(directory: str, toolchain: Toolchain) -> Toolchain:
-    """Adapt a subdirectory's toolchain so that its commands can start in the root."""
+    """Wrap a subdirectory's toolchain commands in `cd`, so they can run from the repository root."""
 
     def wrapped(commands: Sequence[str]) -> tuple[str, ...]:
         return (f"(cd {shlex.quote(directory)} && {_in_sequence(commands)})",) if commands else ()
@@ -107,7 +107,9 @@ def _in_sequence(commands: Iterable[str]) -> str | None:
 
 
 def _local_files(checkout: Checkout, root: Directory) -> tuple[str, ...]:
-    """Return patterns for the ignored settings files in the root and beside manifests.
+    """Return `copy` patterns for git-ignored settings files, such as `.env` and `.npmrc`.
+
+    The search covers the repository root and each directory with a manifest such as `package.json`.
 
     Files for production are skipped, because tests should not need them and agents could read them.
     """

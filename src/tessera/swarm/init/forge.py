@@ -54,12 +54,18 @@ def detect(checkout: Checkout, remote: str, env: Mapping[str, str]) -> config.Fo
 
 
 def is_unencrypted(forge: config.Forge) -> bool:
-    """Return True if a token would cross the network in plain text. Only the user may choose that."""
+    """Return True if the forge's token would cross the network over plain HTTP.
+
+    `tessera init` never enables such a forge by itself.
+    """
     return forge.address.scheme == "http" and not is_loopback(urlsplit(forge.url).hostname or "")
 
 
 def probe(root: str) -> Kind | None:
-    """Ask a server which forge it runs. Both answer in a recognizable way even if they require a login."""
+    """Detect whether the server at `root` runs Gitea, Forgejo or GitHub Enterprise.
+
+    No token is needed, even if the server requires a login. Return None if it is not recognized.
+    """
     import httpx
 
     from tessera.swarm.forges.model import ForgeError
@@ -115,7 +121,7 @@ def _recognize(remote: _Remote, env: Mapping[str, str]) -> config.Forge | None:
 
 
 def _guesses(remote: _Remote, env: Mapping[str, str]) -> Iterator[tuple[Kind, str]]:
-    """Yield what the host's name and the user's logins say about a remote."""
+    """Yield `(kind, url)` guesses for a remote's forge, from known hosts and `gh` or `tea` logins."""
     url, name = f"{remote.origin}/{remote.path}", remote.name.removeprefix("www.")
     if kind := "github" if name.endswith(".ghe.com") else _KNOWN.get(name):
         yield kind, f"https://{name}/{remote.path}"

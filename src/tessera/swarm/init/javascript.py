@@ -130,7 +130,7 @@ def _manager(directory: Directory, package: dict[str, Any]) -> _Manager:
 
 
 def _members(directory: Directory, package: dict[str, Any]) -> dict[str, dict[str, Any]]:
-    """Map the directory of each package in the workspace to its `package.json`."""
+    """Map the directory of each package in a JavaScript monorepo to its parsed `package.json`."""
     declared = table(package, "workspaces").get("packages", package.get("workspaces"))
     patterns = list(map(str, declared)) if isinstance(declared, list) else []
     if section := re.search(r"^packages:(.*(\n[-\s#].*)*)", directory.text(_PNPM_WORKSPACE), re.MULTILINE):
@@ -158,7 +158,7 @@ def _has_tests(package: dict[str, Any]) -> bool:
 
 
 def _member_tests(manager: _Manager, members: dict[str, dict[str, Any]]) -> list[str]:
-    """Return the commands that run the tests of a workspace's packages, skipping placeholder scripts."""
+    """Return the commands that test the packages of a monorepo, skipping placeholder test scripts."""
     tested = [path for path, package in members.items() if _has_tests(package)]
     with_script = [path for path, package in members.items() if table(package, "scripts").get("test")]
     if tested and tested == with_script and manager.test_members:
@@ -167,7 +167,10 @@ def _member_tests(manager: _Manager, members: dict[str, dict[str, Any]]) -> list
 
 
 def _needs_build(directory: Directory, package: dict[str, Any], members: dict[str, dict[str, Any]]) -> bool:
-    """Return True if packages import each other's build output, and the test script does not build it."""
+    """Return True if a monorepo must be built before its tests can run.
+
+    This is so if one package imports another's build output and the test script does not run the build.
+    """
     scripts = table(package, "scripts")
     if "build" not in scripts or any("build" in str(scripts.get(name)) for name in ("pretest", "test")):
         return False

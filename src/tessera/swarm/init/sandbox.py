@@ -1,4 +1,7 @@
-"""Decide whether a new `swarm.toml` turns the sandbox on, and find the registry settings that it hides."""
+"""Decide whether `tessera init` enables the sandbox.
+
+Also find the user's package manager settings, such as `~/.npmrc`, which the sandbox would hide.
+"""
 
 from __future__ import annotations
 

@@ -95,7 +95,7 @@ def _sandbox(plan: SandboxPlan) -> str:
 
 
 def _download_caches(detected: Detected) -> str:
-    """Return the `[workspace]` settings that keep downloads out of each sandbox's private home directory."""
+    """Return the `[workspace]` settings that let all sandboxes share one package download cache."""
     names = {name: path for toolchain in detected.toolchains for name, path in toolchain.downloads.items()}
     if not names:
         return ""
@@ -162,7 +162,10 @@ def _forge(choices: Choices, forge: Forge) -> str:
 
 
 def _allow_rules(check: str | None, test_commands: Sequence[str]) -> list[str]:
-    """Return rules that allow the check, its parts, other test commands and commits, with arguments."""
+    """Return `allow` rules that let agents run tests and commit without asking.
+
+    The rules cover `check`, each `&&` part of it, `test_commands`, `git add` and `git commit`.
+    """
     parts = [part.strip() for part in (check or "").split(" && ")]
     if any(re.search(r"""[;&|<>`$'"()\n]""", part) for part in parts):
         parts = []  # splitting at `&&` is only safe for plain commands

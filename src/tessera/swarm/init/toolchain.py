@@ -1,4 +1,4 @@
-"""The input and the result of a detector: a directory's files, and the commands that its tools need."""
+"""Types for toolchain detection: the `Directory` to inspect and the `Toolchain` found there."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Directory:
         )
 
     def first(self, *names: str) -> str | None:
-        """Return the first of these files that exists and is not ignored, or None."""
+        """Return the first file in `names` that exists and is not git-ignored, or None."""
         return next((name for name in names if name in self.files), None)
 
     def text(self, name: str) -> str:

@@ -1,4 +1,4 @@
-"""Create the tasks of labelled issues, each after those that it depends on."""
+"""Create tasks for labelled issues in dependency order. This is called admitting an issue."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _UNTRUSTED: Final = (
 
 @dataclass(frozen=True)
 class Decision:
-    """What has become of an issue that had no task."""
+    """The result of trying to create a task for an issue, with the status to post on the issue."""
 
     report: Report
     is_admitted: bool = False
@@ -29,7 +29,7 @@ class Decision:
 
 @dataclass
 class Admission:
-    """The admissions of one poll."""
+    """Creates tasks for new labelled issues during one poll of the forge."""
 
     forge: Forge
     tasks: IssueTasks
@@ -41,7 +41,7 @@ class Admission:
     decisions: dict[int, Decision] = field(default_factory=dict)
 
     def consider(self, number: int, depth: int = 0) -> None:
-        """Admit an issue and its dependencies as far as possible, and add the results to `decisions`."""
+        """Try to create tasks for issue `number` and its dependencies. Record results in `decisions`."""
         if number in self.cleared and self.room > 0 and depth <= DEPENDENCIES_MAX:
             self.cleared.remove(number)  # which also ends a cycle
             if decision := self._decide(self.listed[number], depth):
@@ -73,7 +73,11 @@ class Admission:
         return Decision(Report(waiting if local else status_comment.QUEUED, task_id), is_admitted=True)
 
     def _open_dependencies(self, number: int, named: tuple[int, ...]) -> tuple[list[int], list[str]]:
-        """Return the numbers of an issue's open dependencies, and references to those elsewhere."""
+        """Return an issue's open dependencies as `(local, foreign)`.
+
+        `local` has issue numbers in this repository. `foreign` has `OWNER/NAME#NUMBER` references to other
+        repositories.
+        """
         local, foreign = set(), []
         for link in self.forge.blocked_by(number):
             if link.is_open and link.repository.casefold() == self.forge.repository.casefold():

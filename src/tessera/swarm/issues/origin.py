@@ -1,4 +1,4 @@
-"""The issue that a task was made from."""
+"""Record which forge issue a task was created from."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ORIGIN: Final = "forge_issue"  # the key of `Origin` in a brief
 
 
 class Origin(Struct, frozen=True):
-    """An issue, as it is stored in a task's brief."""
+    """A reference to a forge issue, stored in the input of the task that was created from it."""
 
     repository: str  # OWNER/NAME
     number: int
@@ -19,7 +19,7 @@ class Origin(Struct, frozen=True):
 
 
 def origin_in(brief: Any) -> Origin | None:
-    """Return the issue that a task's brief names, if any."""
+    """Return the issue reference in `brief`, the task's input, or None if there is none."""
     try:
         return msgspec.convert(brief[ORIGIN], Origin)
     except (KeyError, TypeError, msgspec.ValidationError):

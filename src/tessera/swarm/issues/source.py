@@ -1,7 +1,7 @@
-"""Keep the tasks and the status comments in step with the labelled issues.
+"""Sync tasks and status comments with the forge's labelled issues.
 
-Each poll compares the forge with the store and takes the missing steps. What is kept in memory only saves
-requests, so another process can take over at any point.
+Each poll compares the forge with the store and applies whatever changes are missing. In-memory state is only
+a cache that avoids requests, so another process can take over at any point.
 """
 
 from __future__ import annotations
@@ -52,7 +52,10 @@ class _Memory:
 
 
 class IssueSource:
-    """Turns labelled issues into tasks, reports on them, and cancels those that are withdrawn."""
+    """Creates a task for each labelled issue, and posts the task's status on the issue.
+
+    The task is cancelled if its issue is closed or loses the label.
+    """
 
     def __init__(
         self, forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
@@ -74,7 +77,7 @@ class IssueSource:
         self._is_settled = False
 
     def poll(self) -> bool:
-        """Take all steps that are due. Return False if the next poll will take more."""
+        """Sync issues and tasks once. Return True if done, or False if work remains for the next poll."""
         self._listed = {
             each.number: each for each in self._forge.open_issues(self._label) if self._is_wanted(each)
         }
@@ -119,7 +122,11 @@ class IssueSource:
         self._is_settled &= all(self._memory[number].held for number in new)
 
     def _is_cleared(self, number: int) -> bool:
-        """Return True once an issue has been unchanged, or has been listed, for one poll interval."""
+        """Return True if a new issue has waited long enough to become a task.
+
+        The wait is one poll interval from the issue's last edit, which gives its author time to add
+        dependencies.
+        """
         memory, now_us = self._memory[number], self._runtime.now_us()
         if memory.admit_at_us is None:
             memory.admit_at_us = min(now_us, instant_us(self._listed[number].updated_at)) + self._poll_us
@@ -143,7 +150,10 @@ class IssueSource:
             self._start_if_unblocked(number, task.blockage)
 
     def _was_reopened(self, number: int, landing: TaskView) -> bool:
-        """Return True if an issue was reopened after its work landed, which the store may learn later."""
+        """Return True if issue `number` was reopened after its work was merged.
+
+        For a pull request, the forge's merge time is used, because the store records the merge later.
+        """
         if (reopened_at := self._forge.reopened_at(number)) is None:
             return False
         link = link_of(self._store, landing)
@@ -151,7 +161,7 @@ class IssueSource:
         return instant_us(reopened_at) >= instant_us(merged_at or landing.updated_at)
 
     def _start_if_unblocked(self, number: int, blockage: blocked.Blockage) -> None:
-        """Start a task without its failed dependencies once people have closed their issues."""
+        """Let a blocked task start anyway if the issues of all its dependencies have been closed."""
         needed = self._store.task(blockage.question.task_id).depends_on
         origins = [origin_in(self._store.task(task_id).brief) for task_id in needed]
         if any(each and each.number in self._listed for each in origins):
@@ -163,7 +173,7 @@ class IssueSource:
             self._hold(number)
 
     def _withdraw(self, number: int, task: UserTask | None) -> None:
-        """Cancel the task of an issue that is no longer listed, and write the final comment."""
+        """Cancel the task of an issue that was closed or lost its label, and post the final status."""
         issue, reported = read(self._forge, number), self._memory[number].reported
         if issue and self._is_wanted(issue):
             return  # the list changed between two of its pages
@@ -190,7 +200,7 @@ class IssueSource:
         del self._memory[number]
 
     def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:
-        """Return True if a task's work may be what closed its issue, before the store has recorded that."""
+        """Return True if a merge that the store has not yet recorded may have closed the task's issue."""
         if link := link_of(self._store, self._store.task(task.last.task_id)):
             return self._forge.pull_request(link.number).state == "merged"
         memory = self._memory[number]
@@ -207,13 +217,16 @@ class IssueSource:
             self._memory[number].reported = report
 
     def _hold(self, number: int) -> None:
-        """Leave an issue alone for some time, unless it or an issue that it waits for changes."""
+        """Skip an issue for the next several polls.
+
+        The pause ends early if the issue or one of its dependencies changes.
+        """
         memory = self._memory[number]
         memory.held = self._version_of(number)
         memory.held_until_us = self._runtime.elapsed_us() + HOLD_POLLS * self._poll_us
 
     def _is_held(self, number: int) -> bool:
-        """Return True if an issue is on hold. End a hold that no longer applies."""
+        """Return True if polls should still skip an issue. Clear the pause if it has ended."""
         memory = self._memory[number]
         if self._runtime.elapsed_us() >= memory.held_until_us or memory.held != self._version_of(number):
             memory.held = None
@@ -225,7 +238,10 @@ class IssueSource:
 
     @contextmanager
     def _isolating(self, number: int) -> Iterator[None]:
-        """Keep one issue's problem, such as a locked conversation, from stopping the other issues."""
+        """Context manager that turns an error about one issue into a warning, so other issues proceed.
+
+        Outages and rate limits are still raised.
+        """
         try:
             yield
         except (ForgeUnavailable, Unavailable, RateLimited):

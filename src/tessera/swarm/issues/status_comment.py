@@ -1,4 +1,4 @@
-"""The one comment that shows on an issue how far its task has come.
+"""Maintain the single comment on an issue that shows the status of the issue's task.
 
 Anyone may be able to read it, so it never quotes an error or an agent's output.
 """
@@ -45,7 +45,10 @@ class Report:
 
 
 def read(forge: Forge, comments: Sequence[Comment]) -> Report | None:
-    """Return what the marker of an issue's status comment records, or None if there is no such comment."""
+    """Read the task id and ended flag that are hidden in an issue's status comment.
+
+    Return None if `comments` has no status comment.
+    """
     for comment in _own(forge, comments):
         if marker := _MARKER.match(comment.body):
             return Report("", marker[1], bool(marker[2]))
@@ -65,7 +68,10 @@ def write(forge: Forge, number: int, report: Report) -> None:
 
 
 def final_landing(store: Tessera, task: UserTask) -> TaskView | None:
-    """Return the landing that has completed a task. If the task left all work to subtasks, it is theirs."""
+    """Return the merge task that completed `task`, or None if there is none yet.
+
+    If subtasks did all the work, return the most recent of their merge tasks.
+    """
     if task.status is not Status.UNCHANGED:
         return store.task(task.last.task_id) if task.status is Status.LANDED else None
     subtasks = list(_subtasks(store, store.task(task.last.task_id)))
@@ -76,7 +82,7 @@ def final_landing(store: Tessera, task: UserTask) -> TaskView | None:
 
 
 def landed(store: Tessera, landing: TaskView | None) -> outcomes.Landed | None:
-    """Return the outcome of a landing, or None if it has not landed any work."""
+    """Return the result of the merge task `landing`, or None if it has not merged anything."""
     outcome = landing and outcomes.parse(stored_output(store, landing.task_id))
     return outcome if isinstance(outcome, outcomes.Landed) else None
 
@@ -125,7 +131,7 @@ def _awaited_by(store: Tessera, task_id: str) -> list[str]:
 
 
 def _subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
-    """Yield a task's subtasks, and those of each subtask that has no landing."""
+    """Yield a task's subtasks, recursing into each subtask that finished without a merge task."""
     for member in landing_tasks.lineage_of(store, task):
         for subtask in filter(None, (resolution.resolve(store, child) for child in member.children)):
             yield subtask
@@ -134,6 +140,9 @@ def _subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
 
 
 def _own(forge: Forge, comments: Sequence[Comment]) -> list[Comment]:
-    """Return the status comments, also those from another machine's account. Others could forge one."""
+    """Return Tessera's status comments, whether posted by this account or another trusted account.
+
+    Look-alike comments from untrusted accounts are ignored.
+    """
     marked = [comment for comment in comments if _MARKER.match(comment.body)]
     return [each for each in marked if each.author == forge.login() or forge.is_trusted(each.author)]

@@ -1,7 +1,8 @@
-"""The tasks of a repository's issues.
+"""Create, find and cancel the tasks that belong to a repository's issues.
 
-An issue's task has the id `NAME-issue-NUMBER`, so it is created only once. When the issue is closed or loses
-its label, the task gets a note. If the issue then returns, it gets a new task, whose id ends in `.2`.
+An issue's task has the id `NAME-issue-NUMBER`, so it is created only once. A note on the task records when
+the issue is closed or loses the `[forge.issues]` label. If the issue is later reopened or labelled again, it
+gets a new task whose id ends in `.2`, then `.3`, and so on.
 """
 
 from __future__ import annotations
@@ -52,12 +53,12 @@ class IssueTasks:
         return {number: found[number, generation] for number, generation in sorted(found)}
 
     def next_id(self, number: int, previous: str | None) -> str:
-        """Return the id for an issue's first task, or for the one that follows a previous task."""
+        """Return the id for an issue's next task: `NAME-issue-7` at first, then `NAME-issue-7.2`, etc."""
         match = self._pattern.fullmatch(previous or "")
         return f"{self._prefix}{number}" + (f".{int(match[2] or 1) + 1}" if match else "")
 
     def enqueue(self, task_id: str, issue: Issue, text: TaskText, depends_on: Sequence[str]) -> bool:
-        """Create a task. Return False if retention has removed a task with this id."""
+        """Create the task for `issue`. Return False if `task_id` belonged to a since-deleted task."""
         origin = Origin(self._repository, issue.number, issue.url)
         self._store.enqueue(
             queue=self._queue,
@@ -80,13 +81,13 @@ class IssueTasks:
         return self._ended[task_id]
 
     def mark_ended(self, task: UserTask) -> None:
-        """Record that nothing is left to do or report for a task."""
+        """Mark `task` as ended, so that later polls stop tracking it and updating its issue."""
         with suppress(NotFound):
             self._store.note(ENDED, latest_id(task), worker=self._worker)
         self._ended[id_of(task)] = True
 
     def cancel(self, task_id: str) -> None:
-        """Cancel whatever continues a task: a requeue, a send-back, a landing, or that of a subtask."""
+        """Cancel a task's remaining work, including its retries, review rounds, merge and subtasks."""
         while (current := resolution.resolve(self._store, task_id)) and current.task:
             if current.state not in (State.UNFINISHED, State.LANDING):
                 for member in landing_tasks.lineage_of(self._store, current.task):
@@ -103,10 +104,16 @@ class IssueTasks:
 
 
 def latest_id(task: UserTask) -> str:
-    """Return the id of a task's latest round or requeue. Retention may remove the earlier ones."""
+    """Return the id of the newest task among `task`'s retries and review rounds.
+
+    Older tasks may have been deleted by the retention policy.
+    """
     return task.task_ids[-1]
 
 
 def id_of(task: UserTask) -> str:
-    """Return the id of a user's task, even if retention has removed its first attempt."""
+    """Return the id under which `task` was first enqueued, before any retries or review rounds.
+
+    This works even if the retention policy has deleted the original task.
+    """
     return landing_tasks.original_id(task.task_ids[0])
