@@ -1,4 +1,5 @@
 """Authorization: API keys and their permissions (grants).
 
-Issuing a key with the `public` effect class also needs an approval from the store's owner.
+A key for tasks with public side effects (the `public` effect class) can be issued only with an approval from
+the store's owner.
 """

@@ -1,9 +1,10 @@
 """The caller of an operation, and its permission checks. No check reads the database.
 
-An API key's permissions are called its grant. The checks raise:
+An API key's permissions are called its grant. A grant lists queues, task kinds, scopes and effect classes
+(allowed side effects, such as `write-repo`). The checks raise:
 
-- `Forbidden` if the grant does not include a queue or task kind, or if a key tries to resume a task that it
-  parked.
+- `Forbidden` if the grant lacks a queue or task kind, or if the key that parked a task (made it wait for
+  input) tries to resume that task.
 - `ScopeDenied` if the key lacks an effect class or the admin scope, or uses another key's lease.
 
 The admin scope alone gives no access to any effect class or queue.
@@ -58,7 +59,7 @@ OWNER = Caller(scopes=frozenset(SCOPES))
 
 
 def caller_of(key_id: str, grant: ApprovalBody) -> Caller:
-    """Build the `Caller` for an API key from its grant."""
+    """Build the `Caller` for an API key from `grant`, the key's permissions."""
     return Caller(
         key_id=key_id,
         queues=None if ALL in grant.queues else frozenset(grant.queues),
@@ -70,7 +71,7 @@ def caller_of(key_id: str, grant: ApprovalBody) -> Caller:
 
 
 def sees_workspace(caller: Caller, workspace_id: str | None) -> bool:
-    """Return True if the caller can see items in the given workspace.
+    """Return True if the caller can see items in the given workspace (tenant).
 
     A `workspace_id` of None means items outside any workspace. Admin keys see everything. A workspace's key
     sees only that workspace. All other keys see only items outside any workspace.
@@ -88,37 +89,44 @@ def workspace_filter(caller: Caller) -> str | None:
 
 
 def require_queue_access(caller: Caller, queue: str) -> None:
-    """Raise `Forbidden` unless the caller's grant includes the queue."""
+    """Raise `Forbidden` unless the caller has access to the queue."""
     if not sees_queue(caller, queue):
         raise Forbidden("the API key does not grant access to this queue")
 
 
 def sees_queue(caller: Caller, queue: str) -> bool:
-    """Return True if the caller's grant includes the queue."""
+    """Return True if the caller has access to the queue."""
     return caller.queues is None or queue in caller.queues
 
 
 def require_task_access(caller: Caller, queue: str, kind: str) -> None:
-    """Raise `Forbidden` unless the caller's grant includes both the queue and the task kind."""
+    """Raise `Forbidden` unless the caller has access to both the queue and the task kind."""
     require_queue_access(caller, queue)
     if caller.kinds is not None and kind not in caller.kinds:
         raise Forbidden("the API key does not grant access to this task kind")
 
 
 def require_effect_class(caller: Caller, effect: int) -> None:
-    """Raise `ScopeDenied` unless the caller's grant includes the effect class."""
+    """Raise `ScopeDenied` unless the caller may handle tasks with the given level of side effects.
+
+    `effect` is an index into `EFFECT_CLASSES`, which runs from `read` to `public`.
+    """
     if caller.effects is not None and effect not in caller.effects:
-        raise ScopeDenied(f"the API key lacks effect class {EFFECT_CLASSES[effect]}")
+        raise ScopeDenied(
+            f"the API key lacks effect class {EFFECT_CLASSES[effect]}, "
+            "so it cannot handle tasks with those side effects"
+        )
 
 
 def may_start(caller: Caller, effect: int) -> None:
-    """Raise `ScopeDenied` unless the caller may enqueue or resume a task with this effect class.
+    """Raise `ScopeDenied` unless the caller may enqueue or resume a task with these side effects.
 
-    `write-repo` and `public` also require the admin scope.
+    `effect` is an index into `EFFECT_CLASSES`. The classes `write-repo` and `public` also require the admin
+    scope.
     """
     require_effect_class(caller, effect)
     if effect in ADMIN_EFFECTS and not caller.admin:
-        raise ScopeDenied(f"effect class {EFFECT_CLASSES[effect]} needs an admin key")
+        raise ScopeDenied(f"starting a task with {EFFECT_CLASSES[effect]} side effects needs an admin key")
 
 
 def require_admin(caller: Caller) -> None:
@@ -128,19 +136,21 @@ def require_admin(caller: Caller) -> None:
 
 
 def require_store_scope(caller: Caller) -> None:
-    """Raise `Forbidden` unless the caller has the store scope."""
+    """Raise `Forbidden` unless the caller has the `store` scope, needed for stored data such as records."""
     if "store" not in caller.scopes:
-        raise Forbidden("this operation needs an API key with the store scope")
+        raise Forbidden("this operation needs an API key with the `store` scope")
 
 
 def reject_workspace_queue(workspace_id: str | None) -> None:
-    """Raise `Forbidden` if the queue belongs to a workspace, that is, if `workspace_id` is set.
+    """Raise `Forbidden` if `workspace_id` is set, which means that the queue belongs to a tenant.
 
-    Workers must take tasks from such a queue with `claim-next`, not `claim`. `claim-next` uses a shared log
-    to decide who gets each task.
+    Workers must take tasks from a workspace's queue with `claim-next`, not `claim`. `claim-next` uses a
+    public, ordered log to decide who gets each task.
     """
     if workspace_id is not None:
-        raise Forbidden("this queue belongs to a workspace: use claim-next instead of claim")
+        raise Forbidden(
+            "this queue belongs to a workspace (tenant): use the `claim-next` operation, not `claim`"
+        )
 
 
 def require_owner(caller: Caller) -> None:
@@ -156,9 +166,10 @@ def require_unexpired(expires_at: int, revoked_at: int | None, now: int) -> None
 
 
 def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Sequence[int] | None]:
-    """Return the task kinds and effect classes that a claim may match. None means any.
+    """Return the task kinds and effect classes (allowed side effects) that a claim may match.
 
-    Raises `Forbidden` or `ScopeDenied` if the claim requests more than the caller's grant includes.
+    None means any. Raises `Forbidden` or `ScopeDenied` if `request` asks for more than the caller's API key
+    allows.
     """
     kinds = caller.kinds
     if request.kinds is not None:
@@ -169,12 +180,15 @@ def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Seq
     if request.effect_classes is not None:
         effects = frozenset(EFFECT_RANK[name] for name in request.effect_classes)
         if caller.effects is not None and not caller.effects >= effects:
-            raise ScopeDenied("the API key lacks one of the requested effect classes")
+            raise ScopeDenied("the API key does not allow all the side effects requested in `effect_classes`")
     return None if kinds is None else sorted(kinds), None if effects is None else sorted(effects)
 
 
 def may_resume(caller: Caller, parked_by: str | None) -> None:
-    """Raise `Forbidden` if the caller tries to resume a task that it parked itself. Admins are exempt."""
+    """Raise `Forbidden` if a non-admin key tries to resume a task that the same key parked.
+
+    A parked task is waiting for input, which must come from another caller.
+    """
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
         raise Forbidden("the key that parked a task may not resume it; use another key")
 
@@ -188,4 +202,4 @@ def may_answer(caller: Caller, asked_by: str | None) -> None:
 def owns_lease(caller: Caller, key_id: str | None) -> None:
     """Raise `ScopeDenied` unless the caller's key claimed the lease. The store's owner is exempt."""
     if caller.key_id is not None and caller.key_id != key_id:
-        raise ScopeDenied("another key claimed this lease")
+        raise ScopeDenied("another API key claimed this lease: use the key that made the claim")

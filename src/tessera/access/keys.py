@@ -1,4 +1,4 @@
-"""Operations to issue, list, revoke and look up API keys, and to approve `public` keys."""
+"""Operations to issue, list, revoke and look up API keys, and to approve issuing a key."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tessera.storage.port import Transaction
 def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueKeyBody) -> IssuedKey:
     """Create an API key and return its secret. Only a hash is stored, so the secret is shown only once.
 
-    A key with the `public` effect class needs an approval from the store's owner for exactly the requested
-    permissions. Issuing the key uses up the approval.
+    A key for tasks with public side effects (the `public` effect class) needs an approval from the store's
+    owner for exactly the requested permissions. Issuing the key uses up the approval.
     """
     grants.require_admin(caller)
     grant = _normalize(request)
@@ -112,13 +112,13 @@ def caller_for(tx: Transaction, runtime: Runtime, key_sha256: str) -> Caller:
 
 
 def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> str:
-    """Check that an approval token is valid for this grant, and return its hash.
+    """Check that an approval token is valid for the permissions in `grant`, and return its hash.
 
     Raises `ScopeDenied` otherwise. The message deliberately does not reveal why the token is invalid.
     """
     if token is None:
         raise ScopeDenied(
-            "a key with the `public` effect class needs an approval: "
+            "issuing a key for tasks with `public` side effects needs an approval token: "
             "run `tessera approvals issue` on the store's machine"
         )
     sha256 = key_lookup.digest(token)

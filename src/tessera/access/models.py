@@ -25,7 +25,10 @@ class ApprovalBody(Model, frozen=True):
 
 
 class IssueKeyBody(ApprovalBody, frozen=True):
-    """A request to create an API key. The `public` effect class requires an `approval`."""
+    """A request to create an API key.
+
+    A key for tasks with public side effects (the `public` effect class) requires an `approval` token.
+    """
 
     name: Annotated[str, Meta(max_length=limits.LABEL_CHARS_MAX)] | None = None
     approval: Annotated[str, Meta(min_length=1, max_length=limits.LABEL_CHARS_MAX)] | None = None
@@ -60,7 +63,10 @@ class IssuedKey(Answer, frozen=True):
 
 
 class Approval(Answer, frozen=True):
-    """A single-use token that permits issuing one API key with the `public` effect class. Shown only once."""
+    """A single-use token that permits issuing one API key for tasks with public side effects.
+
+    The token is shown only once.
+    """
 
     approval: str
     expires_at: str

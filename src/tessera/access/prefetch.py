@@ -1,4 +1,4 @@
-"""Tell the D1 backend which rows to load in advance for checking callers' API keys."""
+"""Tell the Cloudflare D1 backend which rows to prefetch for checking callers' API keys."""
 
 from __future__ import annotations
 

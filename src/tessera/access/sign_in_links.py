@@ -1,7 +1,8 @@
 """Single-use links with which the store's owner signs in to the web UI.
 
-A link's token is stored like an approval, as a hash. Sessions from links act as one API key per user of the
-operating system, so that their actions are attributed and can be revoked. That key has no secret.
+Only the hash of a link's token is stored, in the table that also holds API key approvals. Each operating
+system user who signs in gets an API key without a secret. That user's browser sessions act as this key, so
+their actions are attributed and their access can be revoked.
 
 Why: docs/decisions/web-ui.md#sign-in-links
 """
@@ -33,14 +34,17 @@ _GRANT: Final = ApprovalBody(effect_classes=list(EFFECT_CLASSES), scopes=["admin
 
 
 class Recipient(Struct, frozen=True):
-    """The user whom a link signs in. If `uid` is set, other users of the service's machine are refused."""
+    """The operating system user that a sign-in link is for.
+
+    If `uid` is set, other users of the service's machine cannot use the link.
+    """
 
     user: str
     uid: int | None
 
 
 class Redemption(Struct, frozen=True):
-    """An attempt to sign in. `uids` are the local users who may have sent it."""
+    """An attempt to use a sign-in link. `uids` are the local users who may have sent the request."""
 
     token: str
     uids: frozenset[int]
@@ -63,22 +67,28 @@ def current_user(url: str, *, any_user: bool = False) -> Recipient:
 
 
 def is_page(path: str) -> bool:
-    """Return True if signing in may lead to `path`. Only the web UI's own pages qualify."""
+    """Return True if `path` is a web UI page, and so a safe redirect target after sign-in."""
     return _PAGE.fullmatch(path) is not None
 
 
 def link(url: str, token: str, page: str = "/") -> str:
-    """Return the link for a token. The token is in the fragment, which browsers do not send."""
+    """Return the sign-in URL for a token.
+
+    The token is in the URL's fragment, which browsers do not send to the server.
+    """
     query = "" if page == "/" else f"?next={quote(page)}"
     return f"{url.rstrip('/')}/sign-in{query}#{token}"
 
 
 def issue(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipient) -> str:
-    """Create a link's token and delete the expired ones. Only the store's owner may, and never an agent."""
+    """Create the token for a new sign-in link, and delete expired tokens.
+
+    The caller must be the store's owner, and must not be an agent.
+    """
     grants.require_owner(caller)
     if caller.is_agent:
         raise Forbidden(
-            "an agent cannot create a sign-in link, and this command runs in an agent's worktree",
+            "cannot create a sign-in link from an agent's worktree, because agents may not sign in",
             next="Run it in your own checkout.",
         )
     token = PREFIX + runtime.token()
@@ -94,7 +104,10 @@ def issue(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipien
 
 
 def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> tuple[Caller, str]:
-    """Use up a token, and return the session's caller and its name. Raise `Unauthorized` if it is invalid."""
+    """Use up a sign-in link's token, and return the signed-in user's `Caller` and display name.
+
+    Raises `Unauthorized` if the token is unknown, expired, already used or meant for another user.
+    """
     stored_as = PREFIX + key_lookup.digest(attempt.token)
     found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=stored_as)
     if found is None or found.key_id is not None or found.expires_at <= tx.now:

@@ -1,4 +1,4 @@
-"""The asyncio version of `direct_http`.
+"""A minimal asyncio HTTP and HTTPS client, used when there is no proxy.
 
 It uses non-blocking sockets rather than asyncio's transports. An idle connection then belongs to no event
 loop, and closing a connection takes effect immediately, even if the loop never runs again.
@@ -89,7 +89,7 @@ class AsyncDirectHttp(SocketPool):
             raise self._connect_error(error) from error
 
     async def _addresses(self) -> list[Any]:
-        """Resolve the host. Only a name needs a query, which runs in a thread."""
+        """Return the host's socket addresses. A host name needs a DNS lookup, which runs in a thread."""
         host, port, stream = self._host, self._port, socket.SOCK_STREAM
         with suppress(socket.gaierror):
             return socket.getaddrinfo(host, port, type=stream, flags=socket.AI_NUMERICHOST)
@@ -98,7 +98,7 @@ class AsyncDirectHttp(SocketPool):
 
 
 async def _first_connected(addresses: list[Any]) -> socket.socket:
-    """Connect to the first address that accepts. An address that is silent does not block the next one."""
+    """Connect to the first address that accepts. An unresponsive address does not block the next."""
     pending: list[socket.socket] = []
     failure = OSError("the host has no address")
     try:

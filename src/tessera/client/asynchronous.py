@@ -53,7 +53,7 @@ class AsyncTessera(AsyncVerbs):
 
     @property
     def door(self) -> AsyncTransport:
-        """The transport that runs this store's operations."""
+        """The transport that runs this store's operations. `door` is another name for a transport."""
         return self._transport
 
     def as_key(self, secret: str) -> AsyncTessera:

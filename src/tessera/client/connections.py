@@ -51,7 +51,7 @@ class Connections(Generic[AnyPool]):
 
 
 class IdleConnections(Generic[Connection]):
-    """A thread-safe stack of idle connections. The cost of a request does not depend on their number."""
+    """A thread-safe stack of idle connections, with constant-time push and pop."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._elapsed_us = runtime.elapsed_us

@@ -176,7 +176,7 @@ class Reply:
 
     def on_message_begin(self) -> None:
         if self.is_complete:
-            raise HttpParserError("a second response to one request")
+            raise HttpParserError("the server sent a second response to one request")
         self.headers = {}
 
     def on_header(self, name: bytes, value: bytes) -> None:

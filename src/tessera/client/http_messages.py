@@ -267,8 +267,8 @@ def _seconds(value: Raw) -> float:
 def _in_header(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for an HTTP header.
 
-    A header can safely hold only visible ASCII characters. If the value has any other character, validate the
-    request here, so that an invalid one raises `InvalidRequest` before it is sent.
+    If the value is not a string of visible ASCII characters, the whole request (`document`) is validated
+    first. An invalid request then raises `InvalidRequest` instead of producing a malformed header.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
@@ -279,8 +279,8 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for a segment of the URL path.
 
-    A character such as `/` could alter the path. If the value has such a character, validate the request
-    here, so that an invalid one raises `InvalidRequest` before it is sent.
+    If the value has a character such as `/`, which could alter the path, the whole request (`document`) is
+    validated first. An invalid request then raises `InvalidRequest` before it is sent.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
@@ -313,7 +313,9 @@ def _content(sent: Sent, headers: Mapping[str, str], content: bytes, *, partial:
         span, _, whole = headers["content-range"].removeprefix("bytes ").partition("/")
         first, size = int(span.partition("-")[0]), int(whole)
     elif _hash_of(content) != sha256:
-        raise Unavailable("the downloaded bytes do not match their hash", definite=True)
+        raise Unavailable(
+            "the download is corrupt (its bytes do not match their hash); try again", definite=True
+        )
     version = headers.get("x-version")
     return models.Content(
         sha256=sha256,
@@ -345,7 +347,7 @@ def _read_submitted(content: bytes, _model: type[Model]) -> Model:
 
 
 def _read_entries(results: Raw, model: type[Model]) -> list[Any]:
-    """Decode a list in which each entry is either a `model` or a problem document."""
+    """Decode a JSON list in which each entry is either a `model` or an error (problem document)."""
     try:
         return msgspec.json.decode(results, type=GenericAlias(list, model))
     except msgspec.ValidationError:  # at least one entry is a problem document
@@ -379,7 +381,7 @@ def _read_submitted_and_claimed(content: bytes, _model: type[Model]) -> Model:
 
 
 def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
-    """Note in an enqueue response that a task already existed with a different brief (input).
+    """Note in an enqueue response that a task already existed with a different input (`brief`).
 
     The service lists such tasks in the `OTHER_BRIEFS` header. Without that header, the response is returned
     unchanged.

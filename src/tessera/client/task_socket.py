@@ -1,6 +1,6 @@
-"""The transport for `task://SOCKET`, through which a command in a sandbox reaches its own task.
+"""The `task://SOCKET` transport, with which a sandboxed command runs operations on its own task.
 
-The worker that holds the task's lease serves the socket, and decides which operations are allowed.
+The worker that holds the task's lease serves the Unix socket, and decides which operations are allowed.
 """
 
 from __future__ import annotations
@@ -53,7 +53,10 @@ class TaskTransport:
         return msgspec.json.decode(outcome.response, type=SURFACE[verb].answer)
 
     def as_key(self, secret: str) -> TaskTransport:
-        """Return this transport, because an API key does not change what the worker allows."""
+        """Return this same transport, ignoring `secret`.
+
+        The task socket does not use API keys: the worker that serves it decides which operations are allowed.
+        """
         return self
 
     def close(self) -> None:

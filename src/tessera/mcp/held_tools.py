@@ -1,7 +1,8 @@
-"""Limits on an agent whose task a worker holds for it.
+"""Restrict the MCP tools of an agent that is run by a worker.
 
-The worker keeps its own state in the task's checkpoint, and asks people for approvals. The agent may neither
-write that checkpoint nor ask a question that passes for one of the worker's.
+The worker claims the task and starts the agent. It keeps its own state in the task's checkpoint, and asks
+people to approve the agent's actions. The agent must therefore not write the checkpoint, or ask a question
+that looks like an approval request.
 """
 
 from __future__ import annotations
@@ -18,9 +19,15 @@ _QUESTION_FIELDS: Final = {"ask": ("question", "answer_schema"), "park": ("reaso
 
 
 def check(operation: str, fields: Mapping[str, Any]) -> None:
-    """Raise `Forbidden` if an agent's request does something that is reserved for its worker."""
+    """Raise `Forbidden` if an agent tries to write a checkpoint or imitate an approval request.
+
+    Only the worker process that runs the agent may write checkpoints and request approvals.
+    """
     if operation == "heartbeat" and fields.get("checkpoint") is not None:
-        raise Forbidden("the task's checkpoint belongs to its worker", next="Save your state in a note.")
+        raise Forbidden(
+            "you cannot save a checkpoint: the task's checkpoint belongs to its worker process",
+            next="Save your state in a note.",
+        )
     text, schema = question_in(operation, fields)
     if " ".join(text.split()).casefold().startswith(APPROVAL_PREFIX.casefold()):
         raise Forbidden(
@@ -28,17 +35,23 @@ def check(operation: str, fields: Mapping[str, Any]) -> None:
             next="Reword the question. If an action needs approval, attempt it, and a person is asked.",
         )
     if isinstance(schema, dict) and "$comment" in schema:
-        raise Forbidden("a schema's $comment is reserved for the worker", next="Remove it from the schema.")
+        raise Forbidden(
+            "the question's schema must not have `$comment`, which is reserved for the worker",
+            next="Remove it from the schema.",
+        )
 
 
 def question_in(operation: str, fields: Mapping[str, Any]) -> tuple[str, Any]:
-    """Return the text and schema of the question that a request asks. The text is empty if it asks none."""
+    """Return the question text and answer schema of an `ask` or `park` request.
+
+    The text is empty for other operations.
+    """
     text, schema = _QUESTION_FIELDS.get(operation, ("", ""))
     return str(fields.get(text, "")), fields.get(schema)
 
 
 def offered(tools: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Remove the hidden tools and the `checkpoint` argument from a tool list."""
+    """Return `tools` without the `checkpoint` argument and without `HIDDEN_TOOLS`, such as `claim`."""
     for tool in tools:
         tool["inputSchema"].get("properties", {}).pop("checkpoint", None)
     return [tool for tool in tools if tool["name"] not in HIDDEN_TOOLS]

@@ -2,9 +2,9 @@
 
 Descriptions and schemas are minimal to save tokens, and results are not duplicated as text.
 
-MCP clients truncate a long result: the model sees only the first few kilobytes, or only the start and the
-end. A lease therefore starts with the fields that later calls need. The model reads the lease's large parts
-separately, in chunks.
+MCP clients truncate a long result: the LLM sees only the first few kilobytes, or only the start and the end.
+The `claim` tool's result therefore starts with the fields that later calls need. The LLM fetches large fields
+separately, in chunks, with the `read` tool.
 
 Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 """
@@ -50,8 +50,8 @@ class CompactQuestion(Struct, frozen=True, omit_defaults=True):
 class CompactLease(Struct, frozen=True, omit_defaults=True):
     """A lease as the compact `claim` tool returns it.
 
-    Parts that are too large, such as a long brief, are omitted. `to_read` maps the name of each omitted part
-    to its size in bytes.
+    Fields that are too large, such as a long `brief` (the task's input), are omitted. `to_read` maps the name
+    of each omitted field to its size in bytes.
     """
 
     task_id: str
@@ -74,8 +74,8 @@ class CompactLease(Struct, frozen=True, omit_defaults=True):
 class Claimed(Struct, frozen=True, omit_defaults=True):
     """The result of the compact `claim` tool.
 
-    If no task was claimed, `lease` is null. The other fields then give the delay before retrying and the
-    numbers of unfinished tasks.
+    If no task was claimed, `lease` is null. The other fields then say how long to wait before retrying, and
+    how many tasks are still leased, waiting or parked (waiting for input).
     """
 
     lease: CompactLease | None
@@ -195,10 +195,10 @@ def error_result(error: TesseraError) -> Result:
 
 
 def _compact_lease(lease: models.Lease) -> CompactLease:
-    """Build a compact lease that fits in `LEASE_BYTES_MAX`.
+    """Convert a lease to the compact `claim` tool's result, leaving out fields that are too large.
 
-    Parts are added in order, starting with the brief. A part that is too large or too deeply nested is listed
-    in `to_read` instead.
+    The variable-size fields, starting with `brief` (the task's input), are included while they fit in
+    `LEASE_BYTES_MAX`. A field that is too large or too deeply nested is only named in `to_read`.
     """
     parts: dict[str, Any] = {
         "brief": lease.brief,
@@ -230,8 +230,8 @@ def _compact_lease(lease: models.Lease) -> CompactLease:
 def _handover_parts(lease: models.Lease) -> dict[str, Any]:
     """Return the lease's instructions, questions, notes and checkpoint, keyed by name. Omit empty parts.
 
-    Older versions of Tessera stored the input that resumed a parked task without storing the question. Such
-    an input is returned as the answer to an empty question.
+    Older versions of Tessera stored a person's answer to a waiting task without storing the question. That
+    answer is returned with an empty question.
     """
     handover = lease.handover
     if not isinstance(handover, models.Handover):
@@ -258,8 +258,8 @@ def _note(note: models.Note) -> str:
 async def _with_updates(lease: Any, arguments: dict[str, Any], execute: Execute) -> Any:
     """Build the heartbeat result, including the notes and answers added since the task was claimed.
 
-    They are delivered with the heartbeat because an agent keeps working after it asks a question, and may
-    call no other tool. If they are too large, the result tells the agent to fetch them with `read`.
+    An agent keeps working after it asks a question, so a heartbeat may be its only chance to see the answer.
+    If the notes and answers are too large, the result tells the agent to fetch them with the `read` MCP tool.
     """
     token = lease.fencing_token if arguments.get("renew") else UNSET
     try:
@@ -318,9 +318,9 @@ def _claimed(response: Any) -> Claimed:
 
 
 async def _with_backlog(response: Any, arguments: dict[str, Any], execute: Execute) -> Any:
-    """If a claim found no task, add the numbers of unfinished tasks to the response.
+    """If a claim found no task, add counts of the queues' unfinished tasks to the response.
 
-    The agent uses these numbers to decide whether to wait for more work.
+    The agent uses these counts to decide whether to wait for more work.
     """
     if not isinstance(response, models.Empty):
         return response
@@ -441,10 +441,10 @@ _encode = msgspec.json.Encoder().encode
 
 @cache
 def short_catalog(wide: bool) -> dict[str, Tool]:
-    """Return the compact tools, keyed by name.
+    """Return the short MCP tools, which use fewer tokens than the regular tools, keyed by name.
 
-    With `wide`, also include the regular tools for enqueuing, querying and sharing. If a tool exists in both
-    forms, the compact form is used.
+    With `wide`, also include the regular tools that have no short version, such as `enqueue` and
+    `put_record`.
     """
     tools = {tool.name: tool for tool in map(_tool, _ROWS)}
     more = [tool_of(SURFACE[name]) for name in catalog(wide) if name not in tools]

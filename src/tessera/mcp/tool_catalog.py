@@ -124,7 +124,8 @@ def problem(error: TesseraError) -> bytes:
 def catalog(wide: bool) -> dict[str, Tool]:
     """Return the seven tools that a worker needs, keyed by name.
 
-    With `wide`, also include the tools for enqueuing, querying and sharing.
+    With `wide`, also include all other tools, such as those for enqueuing tasks, searching, and reading or
+    writing records and feeds.
     """
     rows = (row for row in SURFACE.values() if row.tool == "core" or (wide and row.tool))
     return {row.name: tool_of(row, NEWER.get(row.name, frozenset())) for row in rows}
@@ -133,8 +134,8 @@ def catalog(wide: bool) -> dict[str, Tool]:
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
     """Build the tool for an operation. The request fields in `hidden` are left out.
 
-    The output schema omits the fields in `NEWER`, which were added after the tool's release. That schema must
-    not change, because clients validate responses against their existing copy of it.
+    The output schema omits the fields that were added after the tool's release (`NEWER`). Clients validate
+    responses against their cached copy of the schema, so the schema must not change.
     """
     name = row.name
     response = Claimed if issubclass(row.ask, Claim) else row.answer

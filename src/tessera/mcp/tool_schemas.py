@@ -1,8 +1,8 @@
-"""Build JSON Schemas for MCP tools. The schemas are kept small, because the model reads them as tokens.
+"""Build JSON Schemas for MCP tools. The schemas are kept small to save LLM tokens.
 
 Optional arguments are not declared nullable, although null is accepted. Output fields are declared nullable
-where null can occur. Schemas forbid additional properties, except for output schemas that `shortened`
-returns.
+where null can occur. Schemas forbid additional properties, except for the output schemas of the compact
+tools.
 """
 
 from __future__ import annotations

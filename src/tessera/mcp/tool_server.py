@@ -30,7 +30,11 @@ def form(*, wide: bool, short: bool) -> Form:
 
 
 def server(form: Form, *, held: bool = False) -> Server:
-    """Return the MCP server for a tool set. With `held`, the limits in `held_tools` apply."""
+    """Return the MCP server for the tool set named by `form`.
+
+    Set `held` if a worker has already claimed the task on the agent's behalf. The server then hides tools
+    such as `claim` and `submit`.
+    """
     is_short = form.startswith("short")
     instructions = tool_texts.SHORT_INSTRUCTIONS if is_short else tool_texts.INSTRUCTIONS
     if held:

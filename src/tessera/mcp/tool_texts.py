@@ -1,4 +1,4 @@
-"""The text that models read: server instructions, tool and argument descriptions, and advice on errors.
+"""The text that LLMs read: server instructions, tool and argument descriptions, and advice on errors.
 
 The text assumes no knowledge of Tessera. It is kept short because it costs tokens in every session.
 """

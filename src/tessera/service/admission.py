@@ -1,7 +1,7 @@
-"""Admission control for claims.
+"""Admission control: limit how many claims run at a time, and queue the rest.
 
-`AdmissionLimit` decides how many claims run in the engine concurrently. The rest wait in a queue that is
-bounded in length and time, and fair across API keys. Heartbeats, submits, cancellations and key lookups
+`AdmissionLimit` decides how many claims run in the storage engine concurrently. The rest wait in a queue that
+is bounded in length and time, and fair across API keys. Heartbeats, submits, cancellations and key lookups
 bypass this queue, so they never wait behind claims.
 
 Why: docs/decisions/service.md#adaptive-admission-control
@@ -40,7 +40,7 @@ Callback = Callable[[Permit | TesseraError], None]
 
 
 class QueueEntry(Struct, eq=False):
-    """A claim or batch of claims that is waiting for admission."""
+    """A claim or batch of claims that is waiting for its turn to run."""
 
     callback: Callback
     claims: int
@@ -104,7 +104,7 @@ class AdmissionQueue:
             )
 
     def try_acquire(self, key_id: str | None, claims: int) -> Permit | None:
-        """Return a permit if the claims can run at once and the key's rate limit allows it, otherwise None.
+        """Return a permit if the claims can run now and the key's rate limit allows it, otherwise None.
 
         Only a request that gets a permit counts against the rate limit.
         """
@@ -116,7 +116,10 @@ class AdmissionQueue:
         return self._begin(claims, now_us)
 
     async def acquire(self, key_id: str | None, claims: int, *, parked: bool = False) -> Permit:
-        """Wait for admission and return the permit. This is the awaitable form of `request_permit`."""
+        """Wait until the claims may run, and return a permit to pass to `release` afterwards.
+
+        This is the awaitable form of `request_permit`.
+        """
         future: asyncio.Future[Permit] = asyncio.get_running_loop().create_future()
         entry = self.request_permit(partial(self._resolve, future), key_id, claims, parked=parked)
         try:
@@ -172,7 +175,7 @@ class AdmissionQueue:
 
     @asynccontextmanager
     async def waiting(self) -> AsyncIterator[None]:
-        """Reserve a slot for a long-polling request. Raise `RateLimited` if none is free."""
+        """Reserve a long-polling slot for the `async with` block. Raise `RateLimited` if none is free."""
         if self._stopping:
             raise _stopping()
         if self._is_full:
@@ -239,7 +242,10 @@ class AdmissionQueue:
             if not entry.removed:
                 self.rejected[LATE] += 1
                 seconds = self._limit.wait_seconds(self.queued)
-                late = RateLimited("the claim timed out waiting for admission", retry_after_seconds=seconds)
+                late = RateLimited(
+                    "the service is busy: the claim timed out waiting for its turn",
+                    retry_after_seconds=seconds,
+                )
                 self._reject(entry, late)
         if self._by_deadline:
             after = (self._by_deadline[0].until_us - now_us) / SECOND_US

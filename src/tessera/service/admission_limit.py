@@ -1,15 +1,15 @@
 """An adaptive concurrency limit for claims.
 
-The limit should keep the engine busy without delaying other operations. A claim normally waits for two disk
-syncs: the one in progress, and then the one for its own commit. This module compares the latency of claims
-with that time.
+The limit should keep the storage engine busy without delaying other operations, such as heartbeats. It is
+adjusted by comparing claim latency with disk sync (fsync) time. A claim normally takes two syncs: the sync
+already in progress, and the sync of its own commit.
 
-If claims take about two syncs, the disk is the bottleneck. One sync could cover more claims, so the limit
-rises. If claims take longer, they are delaying each other and other operations, so the limit falls.
+- If claims take about two syncs, they are only waiting for the disk. The limit rises, so that more claims
+  share each sync.
+- If claims take longer, they are delaying each other and other operations. The limit falls.
 
-The limit is therefore high on a slow disk and low on a fast disk. Either way, a heartbeat waits mostly for
-the disk, not for claims. On a very fast disk, the CPU is the bottleneck. The limit then stays just high
-enough for each commit to cover many claims.
+As a result, the limit is high on a slow disk and low on a fast disk. A minimum target latency keeps commits
+well batched even on a very fast disk.
 
 This module does no I/O: callers pass in times and latencies.
 

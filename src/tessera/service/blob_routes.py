@@ -96,7 +96,11 @@ class BlobRoutes:
     async def _meta(
         self, route: Route, caller: Caller, path_params: dict[str, str], fields: dict[str, str]
     ) -> Any:
-        """Fetch the content's metadata, without reading its bytes if the route has an operation for that."""
+        """Fetch the metadata of a blob or object, such as its hash.
+
+        This calls the route's `?meta=true` operation if there is one, and otherwise its ordinary GET
+        operation.
+        """
         target = route.target("GET", {"meta": "true"})
         assert target is not None
         params = models.convert({**path_params, **fields}, target.row.ask)

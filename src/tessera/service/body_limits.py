@@ -16,8 +16,9 @@ _OTHER_BYTES: Final = bytes(set(range(256)) - set(b'"[{'))
 
 
 def check_container_count(body: bytes) -> None:
-    """Raise `InvalidRequest` if the body has too many arrays and objects. Brackets in strings do not
-    count.
+    """Raise `InvalidRequest` if a JSON body has too many arrays and objects.
+
+    Brackets inside strings do not count.
     """
     if (
         _count_brackets(body) > PARTS_PER_BODY_MAX
@@ -35,9 +36,9 @@ def _count_brackets(body: bytes) -> int:
 def _without_strings(body: bytes) -> bytes:
     """Return the `[` and `{` characters of a JSON body that are not inside strings.
 
-    First remove escaped quotes and backslashes, and then everything except quotes and opening brackets. Now
-    split on the quotes: every second piece is inside a string. Dropping `""` before the split only saves
-    work.
+    The body is reduced to its unescaped quotes and opening brackets, and then split on the quotes. Every
+    second piece is inside a string. Adjacent quotes (`""`) are removed beforehand, only to make the split
+    faster.
     """
     bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _OTHER_BYTES).replace(b'""', b"")
     return b"".join(bare.split(b'"')[::2])

@@ -1,7 +1,8 @@
-"""Admission of the claim in a `submit_and_claim` request.
+"""Apply the concurrency limit on claims to `submit_and_claim` requests.
 
-The submits never wait for admission and are never rejected because of it. The claim is served only if it
-would have been admitted at once. Otherwise the client sends an ordinary claim, which waits its turn.
+Such a request submits results and then claims more tasks (a chained claim). The submits always run. The claim
+runs only if the limit has room immediately. Otherwise the claim is skipped, and the client sends an ordinary
+claim, which waits its turn.
 
 Why: docs/decisions/service.md#chained-claims-never-overtake
 """
@@ -23,7 +24,10 @@ FAST_SUBMITS_MAX: Final = 256
 
 
 class Chained(Struct, frozen=True):
-    """A request as the engine must run it. `permit` is None if its claim was not admitted."""
+    """A `submit_and_claim` request that is ready to run, with the concurrency permit for its claim.
+
+    If the claim may not run, `permit` is None and `params` has been changed so that it only submits.
+    """
 
     params: SubmitAndClaim
     permit: Permit | None
@@ -33,18 +37,22 @@ class ChainedClaims:
     """Decides which `submit_and_claim` requests may lease tasks."""
 
     def __init__(self, admission: AdmissionQueue, has_waiters: Callable[[str], bool]) -> None:
-        """Use `has_waiters` to find out whether a claim is long polling on the named queue."""
+        """Create the policy. `has_waiters(name)` returns True if a claim is long polling on that queue."""
         self._admission = admission
         self._has_waiters = has_waiters
         self._submits = 0  # in the requests that are running
 
     @property
     def is_busy(self) -> bool:
-        """True if further requests must not take the fast path."""
+        """True if so many submits are running that new requests must use the slower, throttled ASGI path."""
         return self._submits >= FAST_SUBMITS_MAX
 
     def begin(self, caller: Caller, params: SubmitAndClaim, *, disconnected: bool) -> Chained:
-        """Decide whether the request's claim may run. Pass the result to `end` afterwards."""
+        """Prepare a `submit_and_claim` request to run. Pass the result to `end` afterwards.
+
+        The request's claim is dropped if the client has disconnected, or if the concurrency limit or rate
+        limit on claims has no room. The submits always run.
+        """
         self._submits += len(params.submits)
         permit = None if disconnected else self._admission.try_acquire(caller.key_id, params.limit)
         if permit is None:
@@ -54,7 +62,10 @@ class ChainedClaims:
         return Chained(params, permit)
 
     def end(self, chained: Chained, outcome: Any) -> None:
-        """Release the request's permit. `outcome` is its result, its error, or None."""
+        """Mark a `submit_and_claim` request as finished, freeing its share of the concurrency limit.
+
+        `outcome` is the request's result, its error, or None.
+        """
         self._submits -= len(chained.params.submits)
         if chained.permit is not None:
             leased = isinstance(outcome, SubmittedAndClaimed) and bool(outcome.leases)

@@ -1,8 +1,8 @@
 """Uvicorn's HTTP/1.1 protocol, extended with the fast path and with limits on misbehaving clients.
 
-The limits cover slow or oversized headers, malformed requests, unbounded pipelining, clients that keep
-sending after an error, and clients that never read. This module overrides uvicorn internals, which is why the
-dependency has an upper bound.
+The fast path serves small, frequent requests without ASGI. The limits cover slow or oversized headers,
+malformed requests, unbounded pipelining, clients that keep sending after an error, and clients that never
+read. This module overrides uvicorn internals, which is why the dependency has an upper bound.
 """
 
 from __future__ import annotations
@@ -156,7 +156,7 @@ class Connection(HttpToolsProtocol):
                 raise request_head.too_many()
 
     def on_headers_complete(self) -> None:
-        """Validate the request head and choose between the fast path and ASGI."""
+        """Validate the request line and headers, and choose between ASGI and the fast path that skips it."""
         self._in_head = False
         self._head_started_us = None
         if self._non_body_bytes > HEAD_BYTES_MAX - FEED_BYTES:  # only an upper bound, so measure exactly

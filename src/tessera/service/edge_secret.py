@@ -1,4 +1,4 @@
-"""Authentication of the edge proxy, which identifies itself with a shared secret."""
+"""Authenticate the edge proxy (a reverse proxy in front of the service) by its shared secret."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Edge:
         self._secret = secret.encode() if secret else None
 
     def check(self, request: Request) -> None:
-        """Raise `Forbidden` if a secret is configured and the request does not carry it."""
+        """Raise `Forbidden` if the proxy's secret is configured and the request does not carry it."""
         if self._secret is None:
             return
         given = request.headers.last(b"x-edge-auth") or b""
@@ -26,7 +26,10 @@ class Edge:
             raise Forbidden("this service only accepts requests through its edge proxy")
 
     def address(self, request: Request) -> str:
-        """Return the client's address, using `X-Forwarded-For` only if an edge secret is configured."""
+        """Return the client's IP address.
+
+        `X-Forwarded-For` is trusted only if the service is configured with a reverse proxy's shared secret.
+        """
         forwarded = request.headers.last(b"x-forwarded-for") if self._secret is not None else None
         if forwarded:
             return forwarded.rsplit(b",", 1)[-1].strip().decode("latin-1")

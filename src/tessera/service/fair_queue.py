@@ -1,6 +1,6 @@
-"""A queue whose keys take turns. A key that queues more items does not get more turns.
+"""A queue that groups items by key, such as an API key, and serves the keys in turn.
 
-Items with the same key leave in arrival order.
+A key that queues more items does not get more turns. Items with the same key leave in arrival order.
 """
 
 from __future__ import annotations
@@ -59,10 +59,10 @@ class FairQueue(Generic[T]):
         heappush(self._order, (self._charged[key], self._arrivals, key))
 
     def _prune(self) -> None:
-        """Forget the running totals of idle keys, once there are many idle keys.
+        """Free memory by forgetting how much idle keys have been served, once there are many idle keys.
 
-        If a key's total is above `_now`, the key has had more than its share. Keep that total, so that the
-        key's next item still has to wait.
+        A key that has been served more than its fair share (`_now`) is kept, so that its next item still has
+        to wait.
         """
         if len(self._charged) > 2 * len(self._queues) + 100:
             self._charged = {

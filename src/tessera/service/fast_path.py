@@ -44,7 +44,7 @@ FAST_PATH_BODY_BYTES_MAX: Final = 65_536
 
 
 class FastPath:
-    """The routes and shared components used by fast-path requests."""
+    """The shared state of the fast path, which serves small POST requests with callbacks instead of ASGI."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ def _is_one_transaction(target: Target) -> bool:
 
 
 class FastRequest(Request):
-    """A request being served on the fast path."""
+    """A small POST request that is served with plain callbacks (the fast path) instead of through ASGI."""
 
     __slots__ = ("_chained", "_fast_path", "_permit", "params", "target")
 

@@ -86,11 +86,12 @@ def serve(
 ) -> None:
     """Run the service until SIGTERM or SIGINT. Call `started` with the URL once requests are being accepted.
 
-    `beside` supplies extra gauges for `/metrics`, and `notifier` sends alerts. `show_link` receives a
-    sign-in link for the web UI. With `port_fallback`, a free port replaces one that is in use.
+    `beside` supplies extra gauges for `/metrics`, and `notifier` sends alerts. `show_link` receives a sign-in
+    link for the web UI. With `port_fallback`, a free port is used if the configured port is taken.
 
-    An address that other machines can reach requires TLS, an edge secret or `insecure`. Without any of these,
-    `InvalidRequest` is raised before anything is opened.
+    Listening on an address that other machines can reach requires `tls`, `insecure`, or a reverse proxy's
+    shared secret (`TESSERA_EDGE_SECRET`). Without any of these, `InvalidRequest` is raised before anything is
+    opened.
     """
     _check_protection(settings, tls, insecure)
     _check_metrics_port(settings)
@@ -106,8 +107,8 @@ def _check_protection(settings: Settings, tls: Tls | None, insecure: bool) -> No
     local = settings.host.startswith(LOOPBACK)
     if not (local or tls is not None or settings.edge_secret or insecure):
         raise InvalidRequest(
-            f"{settings.host} is reachable from other machines; pass --tls-cert and --tls-key, set "
-            "TESSERA_EDGE_SECRET, or pass --insecure"
+            f"refusing to serve without TLS, because {settings.host} is reachable from other machines; "
+            "pass --tls-cert and --tls-key, set TESSERA_EDGE_SECRET, or pass --insecure"
         )
 
 
@@ -219,7 +220,10 @@ class _ServiceRunner(Struct, frozen=True):
             requests.flush()
 
     async def _offer_sign_in(self, engine: AsyncEngine, url: str) -> None:
-        """Show a sign-in link if someone can use it. Otherwise, log the command that prints one."""
+        """Show a sign-in link for the web UI, or log the command that prints a link.
+
+        No link is shown without `show_link`, behind a reverse proxy, or if an agent started the service.
+        """
         if self.show_link is not None and not self.settings.edge_secret and not is_agents_process():
             with suppress(TesseraError):
                 token = await engine.submit(sign_in_links.issue, OWNER, sign_in_links.current_user(url))
@@ -325,9 +329,10 @@ async def _every(seconds: float, action: Callable[[], Awaitable[Any]], *, immedi
 
 
 def _listener_or_free(host: str, port: int) -> socket.socket:
-    """Return a socket that listens on `port`, or else one that is bound to a free port.
+    """Return a server socket on `port`. If that port is taken, use a free port instead.
 
-    Two services that start together can both bind a port. Only listening decides which of them gets it.
+    This calls `listen` on `port` immediately, because two services that start together can both bind it, and
+    only `listen` reveals the conflict.
     """
     with suppress(InvalidRequest):
         listener = _listener(host, port)

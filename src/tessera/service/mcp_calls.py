@@ -106,7 +106,7 @@ class Calls:
     async def _claim(self, target: Target, params: Claim, message: Message, request: Any) -> Any:
         """Run a claim that the client can cancel.
 
-        Cancellation acts like a disconnect: no task is leased, and any lease that was just acquired is
+        Cancellation acts like a disconnect: the claim stops waiting, and any lease that it just acquired is
         released.
         """
         cancelled = asyncio.Event()

@@ -45,7 +45,10 @@ def check(message: Message, headers: Headers) -> None:
     Subscriptions are not supported because every response is a single document.
     """
     if message.method == LISTEN and message.is_request:
-        raise Fault(METHOD_NOT_FOUND, "subscriptions are not supported; tools change only between versions")
+        raise Fault(
+            METHOD_NOT_FOUND,
+            "subscriptions are not supported, because the tool list never changes while the service runs",
+        )
     version = _text(headers, _VERSION)
     if not message.is_request:
         if version is not None and version not in (*HANDSHAKE, *STATELESS):
@@ -81,7 +84,10 @@ def _text(headers: Headers, name: bytes) -> str | None:
 
 def _check_same(actual: str | None, expected: object, header: bytes) -> None:
     if actual != expected:
-        raise Fault(HEADER_MISMATCH, f"the {header.decode()} header does not match the message")
+        raise Fault(
+            HEADER_MISMATCH,
+            f"the {header.decode()} header is missing or differs from the same value in the JSON-RPC body",
+        )
 
 
 def _decoded(value: str | None) -> str | None:

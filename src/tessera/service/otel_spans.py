@@ -1,7 +1,7 @@
 """OpenTelemetry spans for the service's operations (requires the `otel` extra).
 
-This module is only imported if tracing is enabled. Spans never contain API keys, briefs, inputs, outputs,
-error messages or reasons.
+This module is only imported if tracing is enabled. Spans never contain API keys, task inputs, answers,
+outputs, error messages or reasons.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 Metrics are collected, and the client library imported, only when they are scraped. Other components, such as
 the wake service, contribute `Gauge` values through `tessera.app.serve(beside=…)`.
 
-The endpoint requires an admin key, because it names queues. `TESSERA_METRICS_PORT` needs none, because it
-listens on loopback only.
+The endpoint requires an admin key, because it names queues. If `TESSERA_METRICS_PORT` is set, metrics are
+also served on that port, on loopback only and without a key.
 """
 
 from __future__ import annotations

@@ -74,7 +74,8 @@ class CachedHead:
     def match(self, data: bytes) -> Model | None:
         """Return the decoded parameters if `data` is exactly one request that matches this cached template.
 
-        Returns None if `data` does not match, or if the request needs the full checks in `request_parsing`.
+        Returns None if `data` does not match, or if the request is unusual and needs the regular validation
+        in `request_parsing`.
         """
         if not data.startswith(self._prefix):
             return None
@@ -100,7 +101,11 @@ class CachedHead:
         return params
 
     def _decoded(self, body: bytes) -> Model | None:
-        """Decode a body, or return None if it needs the full checks in `request_parsing`."""
+        """Decode a JSON body with only quick checks.
+
+        Returns None if the body is invalid or unusual (for example, too large or with Unicode escapes). The
+        request then goes through the regular validation in `request_parsing`.
+        """
         find = body.find  # faster than `in`, which first tries to convert its operand to an integer
         if (
             len(body) > FAST_PATH_BODY_BYTES_MAX
@@ -136,9 +141,10 @@ class RepeatedHeads:
         self.unknown: bytes | None = None  # the bytes that matched no head, kept until they are parsed
 
     def request(self, data: bytes, client: Any) -> FastRequest | None:
-        """Return a fast-path request if `data` is exactly one request that matches a cached template.
+        """Build a request from `data` without the HTTP parser, if its headers match an earlier request's.
 
-        Returns None otherwise, or if the request needs the full checks. Call this only between requests.
+        `data` must be exactly one complete request. If this returns None, parse and validate `data` in the
+        regular way. Call this only between requests.
         """
         for cached in self._cached:
             if (params := cached.match(data)) is not None:
@@ -155,8 +161,8 @@ class RepeatedHeads:
     def learn(self, request: FastRequest) -> None:
         """Cache the request line and headers of a request that has passed validation.
 
-        They are copied from the bytes that last missed the cache. Those bytes must hold exactly this one
-        request. Otherwise nothing is cached.
+        They are copied from `unknown`, the raw bytes that the `request` method last failed to match. Nothing
+        is cached unless those bytes hold exactly this one request.
         """
         data, self.unknown = self.unknown, None
         if data is None or request.target.row.header not in (None, _KEY_FIELD):
@@ -173,7 +179,11 @@ class RepeatedHeads:
 
 
 def _expected_repeats(params: Model) -> int:
-    """Return how often a body without duplicate fields repeats a field name: each submit has its own key."""
+    """Return how many repeated field names are legitimate in the JSON body that `params` came from.
+
+    Normally there are none. In a `submit_and_claim` body, each nested submit may have its own
+    `idempotency_key`.
+    """
     if not isinstance(params, SubmitAndClaim):
         return 0
     return max(0, sum(submit.idempotency_key is not None for submit in params.submits) - 1)

@@ -87,7 +87,10 @@ class Headers:
         return self._values.get(name, b"") is None
 
     def last(self, name: bytes) -> bytes | None:
-        """Return a header's value, or None if it is absent or was repeated."""
+        """Return a header's value, or None if the header is absent.
+
+        Despite the method's name, a repeated header also gives None. Unlike `get`, this never raises.
+        """
         value = self._values.get(name)
         return value and value.strip(_WHITESPACE)
 
@@ -166,7 +169,7 @@ class BodyReader:
 
     @contextmanager
     def holding(self, size: int) -> Iterator[None]:
-        """Count `size` bytes against the memory budget for the duration of the block."""
+        """Count `size` bytes against the memory budget for the duration of the `with` block."""
         self._held += size
         try:
             yield
@@ -230,7 +233,7 @@ def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str
     If the operation takes one parameter from an HTTP header, that header is read too.
     """
     if duplicates := path_params.keys() & fields.keys():
-        raise InvalidRequest(f"{min(duplicates)}: set this only in the URL path")
+        raise InvalidRequest(f"{min(duplicates)}: given twice; set this only in the URL path")
     if row.header is None:
         return models.convert({**path_params, **fields}, row.ask)
     if row.header in fields:
@@ -283,7 +286,7 @@ def _with_path_params(document: bytes, path_params: dict[str, str]) -> bytes:
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidRequest(lone_surrogate(error, document) or "the body is not a JSON object") from error
     if duplicates := path_params.keys() & fields.keys():
-        raise InvalidRequest(f"{min(duplicates)}: set this only in the URL path")
+        raise InvalidRequest(f"{min(duplicates)}: given twice; set this only in the URL path")
     return msgspec.json.encode({**fields, **path_params})
 
 

@@ -74,10 +74,10 @@ class RequestTracker:
 
     @property
     def has_only_standard_headers(self) -> bool:
-        """Return True if a response needs no extra headers except the request id and the date.
+        """True if `X-Request-Id` and `Date` are the only headers that must be added to a response.
 
-        This is the case when CORS is off and the service is not stopping. The answer is valid only for a
-        request whose body has been read in full.
+        This is the case when CORS is off and the service is not stopping. It assumes that the request body
+        has been read in full, because an unread body requires `Connection: close`.
         """
         return not (self.stopping or self._cors.is_on)
 

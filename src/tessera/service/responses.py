@@ -44,7 +44,7 @@ class ResponseWriter(Protocol):
 
 
 class FastResponseWriter(ResponseWriter, Protocol):
-    """A response writer for requests on the fast path."""
+    """A response writer for requests that bypass ASGI (the fast path)."""
 
     def send(self, text: bytes) -> None:
         """Write a complete response that is already encoded."""
@@ -62,9 +62,7 @@ class Response:
         self.code = code  # the error code, if this is an error response
 
     async def send(self, send: Send, extra_headers: Pairs, writer: ResponseWriter | None) -> None:
-        """Send the response with extra headers, through `writer` if there is one and otherwise through
-        ASGI.
-        """
+        """Send the response with extra headers, through `writer` if given and otherwise through ASGI."""
         if writer is not None:
             self.reply(extra_headers, writer)
             return
@@ -85,7 +83,7 @@ class Response:
 
 
 def from_result(row: Row, result: Any) -> Response:
-    """Build the response for an operation's result. An empty claim becomes 204 with `Retry-After`."""
+    """Build the response for an operation's result. A claim that found no task becomes a 204."""
     if type(result) is row.answer and not isinstance(result, REPLAYED_RESULTS):  # the common case
         return Response(row.status, PLAIN, _encode(result))
     if isinstance(result, models.Empty):

@@ -1,4 +1,4 @@
-"""Keep the statistics up to date in the background, with pauses that leave the store to other operations."""
+"""Update the statistics in the background, pausing between batches so that other writes can run."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ BILLED_IDLE_SECONDS: Final = 300
 
 
 async def run_rollup_timer(engine: AsyncEngine, *, is_billed: bool) -> None:
-    """Count new events and model jobs until cancelled."""
+    """Periodically add new events and LLM calls to the statistics tables, until cancelled.
+
+    With `is_billed`, updates are less frequent, because the database charges for each request.
+    """
     update, clock = SURFACE["update_statistics"].run(), asyncio.get_running_loop().time
     rest, idle = (BILLED_REST_SECONDS, BILLED_IDLE_SECONDS) if is_billed else (REST_SECONDS, REST_SECONDS)
     pause: float = rest

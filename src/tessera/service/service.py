@@ -1,7 +1,7 @@
 """The ASGI application, which dispatches requests to operations.
 
-Checks run in this order: edge secret, path and method, API key, body size and content. The operation checks
-everything else inside its transaction.
+Checks run in this order: the reverse proxy's secret, path and method, API key, body size and content. The
+operation checks everything else inside its transaction.
 
 Why: docs/decisions/service.md#one-table-driven-dispatcher
 """

@@ -1,7 +1,8 @@
 """Long polling for claims, task completion and feed items.
 
-A waiting request holds no thread and no transaction. A client that has disconnected is not left holding a
-lease. The exception is a claim with an idempotency key, with which the client can retry and get the lease.
+A waiting request holds no thread and no transaction. If a client disconnects before it receives its lease,
+the lease is released. A lease claimed with an idempotency key is kept instead, because the client can retry
+to get it.
 """
 
 from __future__ import annotations
@@ -88,7 +89,7 @@ class LongPolling:
         self._stopping = False
 
     def stop(self) -> None:
-        """Reject new claims and those that are waiting."""
+        """Start shutting down: fail all waiting and future claim requests with `Unavailable`."""
         self._stopping = True
         self.admission.stop()
         for waiters in self._waiters_by_operation.values():
@@ -125,7 +126,7 @@ class LongPolling:
     async def submit_and_claim(
         self, target: Target, caller: Caller, params: SubmitAndClaim, is_disconnected: Callable[[], bool]
     ) -> Any:
-        """Run a request's submits, and also its claim if the service has capacity for it now."""
+        """Submit the results in a `submit_and_claim` request, then claim new tasks if there is capacity."""
         chained, result = self.chained.begin(caller, params, disconnected=is_disconnected()), None
         try:
             result = await self._engine.submit(target.run, caller, chained.params)
@@ -143,12 +144,11 @@ class LongPolling:
         params: ClaimNext | ClaimTask,
         is_disconnected: Callable[[], bool],
     ) -> Any:
-        """Run a lite claim. An ordered log decides which worker wins such a claim, so third parties can
-        verify it.
+        """Run a lite claim: a claim decided by an ordered log, so that third parties can verify it.
 
         With a public log, a claim can take seconds. Lite claims therefore have their own concurrency limit,
-        so that they do not delay ordinary claims. If the client disconnects, it keeps the lease, because it
-        will retry with the same idempotency key.
+        so that they do not delay ordinary claims. The lease is kept if the client disconnects, because the
+        client will retry with the same idempotency key.
         """
         if self._stopping:
             raise Unavailable("the service is stopping; try again shortly", definite=True)

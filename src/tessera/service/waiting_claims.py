@@ -145,10 +145,10 @@ class WaitingClaims:
             self._offer(group)
 
     def _offer(self, group: Group) -> None:
-        """Retry one idle claim from `group`. A group holds the waiting claims that accept the same tasks.
+        """Retry one waiting claim from `group`, a set of claims that accept the same tasks.
 
-        If the group is busy with other attempts, retry when one of them finishes. Those attempts may miss the
-        new task, because they may have read the store too early.
+        If no claim is free to retry because retries are already running, try again when one finishes. A
+        running retry may have read the store before the new task arrived.
         """
         if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):
@@ -200,9 +200,9 @@ def _queues(params: Claim) -> tuple[str, ...]:
 
 
 def _group_of(caller: Caller, params: Claim) -> Group:
-    """Return the key that groups equivalent claims: the claim's queues, kinds and effect classes.
+    """Return the key that groups claims which accept the same tasks.
 
-    The claim has already been authorised, so the permission check here does not raise.
+    The key consists of the claim's queues, task kinds and effect classes (allowed side effects).
     """
     kinds, effects = grants.may_claim(caller, params)
     return (

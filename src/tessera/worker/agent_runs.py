@@ -25,7 +25,7 @@ CODEX: Final = "codex"
 
 
 class AgentRun(Struct):
-    """One run of an agent program, as reported by the program."""
+    """One run of an agent program (such as Claude Code), as reported by that program."""
 
     session: str  # the program's conversation id, which can be used to resume it
     model: str
@@ -67,7 +67,7 @@ def parse_run(lines: Iterable[bytes]) -> AgentRun | None:
 
 
 def record_job(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None:
-    """Record a finished agent run, with its usage and cost, as a model job (an LLM call) under the lease.
+    """Record a finished agent run, with its usage and cost, as an LLM call made under the lease.
 
     Store errors propagate, such as `StaleLease` if the lease has ended.
     """
@@ -76,7 +76,7 @@ def record_job(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None
 
 
 def register(store: Tessera, lease: Lease, run: AgentRun) -> str:
-    """Register an agent run as a model job (an LLM call) under the lease, and return the job id.
+    """Register an agent run as an LLM call made under the lease, and return the call's job id.
 
     The job id is the agent's session id. If that id is already taken, as for a resumed session, a suffix is
     added.

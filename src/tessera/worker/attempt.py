@@ -70,17 +70,18 @@ class Attempt:
         self._context.tell_stopping()
 
     def give_up(self, at_once: bool) -> None:
-        """Stop waiting for the handler, and allow only a short time to release the lease.
+        """Stop waiting for the handler because the worker is shutting down, and release the task.
 
-        If the handler has already returned a result, the worker keeps trying to submit it until the lease
-        expires. With `at_once`, the submit also gets only a short time.
+        The release gets only `SHUTDOWN_SECONDS`. If the handler has already returned a result, that result is
+        submitted instead, with retries until the lease expires. `at_once` limits that submit to
+        `SHUTDOWN_SECONDS` too.
         """
         self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
         self._context.tell_stopping()
         self._ended.cancel()  # interrupts a coroutine; a thread keeps running and its result is ignored
 
     async def run(self, handler: Handler, on_loop: bool) -> Report:
-        """Run the handler, end the lease and return a report. `on_loop` is `is_async(handler)`."""
+        """Run the handler, end the lease and return a report. Set `on_loop` for an `async` handler."""
         held = self._held
         held.when_progressed = self._hasten_heartbeat
         self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, held.seconds_left / 2)))
@@ -104,7 +105,10 @@ class Attempt:
     # While the handler runs
 
     async def _load_child_outputs(self) -> None:
-        """Complete the lease. If that fails, `_ended` holds the error, and the handler does not run."""
+        """Fetch the child task outputs that were too large to come with the claim.
+
+        If fetching fails, the error is stored in `_ended` and the handler does not run.
+        """
         self._ended = self._loop.create_task(self._held.load_child_outputs())
         await self._until_ended()
         if not self._ended.cancelled() and self._ended.exception() is None:
@@ -274,9 +278,9 @@ class Attempt:
 
     @staticmethod
     def _hash(receipt: Receipt, output: Any) -> str:
-        """Compute the receipt hash for a successful submit of `output`, using `receipt`'s task id and token.
+        """Return the hash that the store would have put in `receipt` if it had accepted `output`.
 
-        If the hash differs from `receipt.sha256`, the receipt belongs to another result.
+        If this differs from `receipt.sha256`, a different result was submitted earlier under the same lease.
         """
         text = canonical(encode_with_models(output), "output", OUTPUT_BYTES_MAX)
         return receipt_hash(receipt.task_id, receipt.fencing_token, True, text, None)

@@ -1,9 +1,10 @@
-"""Combine the requests that a worker's attempts make at the same time.
+"""Batch the heartbeats and submits that a worker's running tasks make at the same time.
 
-An attempt makes one request and gets its own response or error, as if it had called the store itself.
+Each caller makes one request and gets its own response or error, as if it had called the store directly. If
+the store rejects a whole batch, each request in it is resent separately.
 
-A batch that is rejected as a whole is resent entry by entry. A result in a sampled trace is sent alone,
-because a request has one trace.
+Requests that are part of a sampled OpenTelemetry trace are not batched, because an HTTP request can carry
+only one trace context.
 
 Why: docs/decisions/clients-and-workers.md#the-worker-batches-without-waiting
 """
@@ -37,7 +38,11 @@ UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an
 
 
 class Entry(Struct, frozen=True, gc=False):
-    """One attempt's encoded request, the future for its response, and the slot that it can pass on."""
+    """One encoded request that is waiting to be batched, and the future that receives its response.
+
+    For a successful result, `slot` is the finished task's concurrency slot. The batch can claim a new task to
+    fill that slot.
+    """
 
     request: Raw
     response: asyncio.Future[Any]
@@ -47,8 +52,9 @@ class Entry(Struct, frozen=True, gc=False):
 class Batcher(ABC):
     """Sends the requests for one operation, in batches when several are ready.
 
-    A request leaves on the next iteration of the event loop, unless `IN_FLIGHT` batches are under way. It
-    then joins the batch that leaves when one of those returns or turns out to be slow, or when it is full.
+    A request is normally sent on the next iteration of the event loop. While `IN_FLIGHT` batches are awaiting
+    responses, new requests accumulate instead. They are sent together when their batch is full, or when an
+    earlier batch completes or has taken `SLOW_SECONDS`.
     """
 
     def __init__(self, store: AsyncTessera, operation: str) -> None:
@@ -64,9 +70,10 @@ class Batcher(ABC):
         self._recent: dict[asyncio.Task[None], asyncio.TimerHandle] = {}  # requests that are not slow yet
 
     def call(self, fields: Mapping[str, Any], slot: Slot | None = None) -> Awaitable[Any]:
-        """Run the operation and return its response.
+        """Run the operation with the request `fields`, as part of a batch, and return its response.
 
-        A large request is sent alone. So is one in a recorded trace, because a request has only one trace.
+        Large requests are not batched. Neither are requests in a sampled trace, because an HTTP request can
+        carry only one trace context.
         """
         request = encode_with_models(fields)
         if len(request) > BYTES_MAX or _is_traced():
@@ -109,7 +116,11 @@ class Batcher(ABC):
         return await self._store.door.call(operation, msgspec.json.encode(fields))
 
     def _deliver(self, entries: Sequence[Entry], outcomes: Sequence[Any]) -> None:
-        """Give each entry its response, exception or problem document, if its attempt is still waiting."""
+        """Resolve each entry's future with the matching item of `outcomes`.
+
+        An outcome is a response, an exception, or an error as a dict. Entries whose caller has stopped
+        waiting are skipped.
+        """
         self._is_failing = isinstance(outcomes[0], TRANSIENT_ERRORS)
         for entry, outcome in zip(entries, outcomes, strict=True):
             if entry.response.done():
@@ -136,7 +147,7 @@ class Batcher(ABC):
             request.add_done_callback(self._make_room)
 
     async def _send_or_split(self, entries: list[Entry]) -> None:
-        """Send a batch. If it is rejected as a whole, send each entry alone, so that only a bad one fails."""
+        """Send a batch. If the whole batch is rejected, resend each entry alone so only bad ones fail."""
         try:
             await self._send(entries)
         except TRANSIENT_ERRORS as error:  # each attempt retries for as long as its own lease allows
@@ -171,7 +182,7 @@ class HeartbeatBatcher(Batcher):
 
 
 class Refill(Struct, frozen=True):
-    """A claim for the slots of finished tasks, which is sent along with their results."""
+    """A claim for new tasks to replace finished ones, sent in the same request as their results."""
 
     fields: Mapping[str, Any]
     answered: Callable[[list[Lease]], None]
@@ -179,7 +190,7 @@ class Refill(Struct, frozen=True):
 
 
 class ResultBatcher(Batcher):
-    """Submits results together, and claims the next tasks for their slots in the same request."""
+    """Submits results in batches, and claims replacement tasks in the same request."""
 
     def __init__(self, store: AsyncTessera, refills: Callable[[list[Slot]], Refill | None]) -> None:
         super().__init__(store, "submit")

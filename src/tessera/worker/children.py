@@ -1,4 +1,4 @@
-"""What a worker does for a handler whose task has children."""
+"""Helpers for tasks with children: fetch the children's outputs, and detect failed children."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from tessera.worker.outcomes import Failed
 
 
 class NoChildren(list[Outcome]):
-    """The children of a task after an empty `Split`.
+    """The value of `lease.children` after a handler has split its task into zero children.
 
-    The list is truthy, so that a handler that tests `if not lease.children` does not split again.
+    The list is empty but truthy, so that a handler that tests `if not lease.children` does not split again.
     """
 
     def __bool__(self) -> bool:
@@ -25,14 +25,14 @@ class NoChildren(list[Outcome]):
 
 
 def may_lack_outputs(lease: Lease) -> bool:
-    """Return True if the store may have left out children's outputs because the lease was full."""
+    """Return True if some outputs may be missing from `lease.children` because of a size limit."""
     if not any(child.output is None and child.state == "done" for child in lease.children):
         return False
     return len(msgspec.json.encode([child.output for child in lease.children])) > LEASE_OUTPUTS_BYTES_MAX / 2
 
 
 async def with_outputs(store: AsyncTessera, lease: Lease) -> list[Outcome]:
-    """Return a lease's children with all of their outputs."""
+    """Return `lease.children` with every output filled in, fetching the outputs from the store."""
     outputs: dict[str, object] = {}
     cursor, more = 0, True
     while more:

@@ -12,11 +12,11 @@ PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again,
 
 
 class CircuitBreaker:
-    """Counts failures that probably come from the worker's setup, such as a missing program.
+    """Counts the failures of a `tessera work` command that suggest a broken worker, not a bad task.
 
-    If the command has never succeeded, the worker releases the task and the task's failure count stays the
-    same. Once the command has succeeded, such a failure counts like any other. After too many similar
-    failures, the breaker opens and the worker must stop.
+    An example of such a setup failure is a missing program. Until the command first succeeds, a setup failure
+    releases the task without increasing its failure count. After that, it counts like any other failure.
+    After too many similar setup failures, the breaker opens and the worker must stop.
     """
 
     def __init__(self) -> None:
@@ -26,12 +26,12 @@ class CircuitBreaker:
 
     @property
     def spares_tasks(self) -> bool:
-        """True if a setup failure should not count against the task."""
+        """True if a task should be released, not failed, when a broken worker makes its command fail."""
         return not self._has_succeeded or self.is_open
 
     @property
     def is_open(self) -> bool:
-        """True if so many similar setup failures have occurred that the worker must stop."""
+        """True if the worker must stop because its command keeps failing with the same setup problem."""
         return self._failures >= (FAILURES_LATER if self._has_succeeded else FAILURES_AT_FIRST)
 
     def succeeded(self) -> None:
@@ -40,9 +40,10 @@ class CircuitBreaker:
         self._failures = 0
 
     def failed(self, error: str | None) -> None:
-        """Record a failure.
+        """Record that the worker's command failed.
 
-        `error` describes the suspected setup problem, or is None if no problem is suspected.
+        If the worker itself seems to be at fault (for example, a program is missing), `error` describes the
+        problem. Pass None for an ordinary task failure.
         """
         if error is None:
             if self._has_succeeded:
@@ -62,14 +63,14 @@ class CircuitBreaker:
 
 
 class ImmediateBreaker(CircuitBreaker):
-    """Opens at the first setup failure of a command that has never succeeded.
+    """A circuit breaker that opens the first time a never-successful command cannot run.
 
-    It suits a worker that reports the problem and keeps trying, instead of stopping.
+    Use it for a worker that reports such a problem immediately and tries again later, instead of exiting.
     """
 
     @property
     def is_open(self) -> bool:
-        """True if the last setup failure must be reported."""
+        """True if the command could not run, and has either never succeeded or failed this way too often."""
         return super().is_open or (self._failures > 0 and not self._has_succeeded)
 
     def reason(self, cause: str) -> str:

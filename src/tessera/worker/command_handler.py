@@ -67,7 +67,7 @@ class CommandHandler:
         self._redact = redact
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
-        """Run the command with the task's brief (input) on stdin, and return the command's output.
+        """Run the command with the task's input (`brief`) on stdin, and return the command's output.
 
         Raise `Failed` if the command fails.
         """
@@ -175,8 +175,9 @@ class CommandHandler:
 def run_worker(worker: Worker, *, once: bool, drain: bool) -> None:
     """Run a worker as the main job of this process.
 
-    First remove the temporary directories that killed workers left behind. On SIGUSR1, the worker finishes
-    its running tasks and exits. If a handler raises `Unfit`, raise a `TesseraError` instead.
+    Temporary directories left by killed workers are removed first. On SIGUSR1, the worker finishes its
+    running tasks and exits. If a handler raises `Unfit` (this worker cannot process any task), that is
+    re-raised as a `TesseraError`.
     """
     sweep(SCRATCH_PREFIX)
     with ExitStack() as stack:
@@ -223,7 +224,8 @@ def _is_live(store: Tessera, lease: Lease) -> bool:
 def how_holder_ended(store: Tessera, lease: Lease) -> str:
     """Work out how a command or agent ended its own lease, by looking at the task.
 
-    Return "parked" or "split" if the task was parked or split. Otherwise return "handed back".
+    Returns "parked" if the task now waits for input, and "split" if it waits for child tasks. Otherwise
+    returns "handed back", as after a submit or a release.
     """
     with suppress(TesseraError):
         task = store.task(lease.task_id)

@@ -8,10 +8,10 @@ from tessera.core.limits import CLAIMS_PER_BATCH_MAX
 
 
 class Slots:
-    """The slots that one dispatcher fills.
+    """A count of free concurrency slots. Each running task occupies one slot.
 
-    Only the dispatcher takes free slots. Slots that were free when it sent a claim are therefore still free
-    when the response arrives, however often the claim is repeated.
+    Only one claim loop (the dispatcher) takes free slots. Slots that were free when it sent a claim are
+    therefore still free when the response arrives, however often the claim is repeated.
     """
 
     def __init__(self, size: int) -> None:
@@ -24,18 +24,18 @@ class Slots:
     def claim_limit(self) -> int:
         """The number of tasks to claim next.
 
-        It starts at one and doubles while claims get all that they ask for. Idle workers thus share a burst
-        of tasks, instead of the first one taking it all.
+        The number starts at one, and doubles each time a claim gets as many tasks as it asked for. Idle
+        workers thus share a burst of tasks, instead of the first worker taking them all.
         """
         return min(self.free, self._appetite)
 
     def take(self, count: int, asked: int) -> None:
-        """Take free slots for the `count` tasks of a claim whose limit was `asked`."""
+        """Occupy one slot for each of `count` newly claimed tasks. `asked` is the claim's limit."""
         self.free -= count
         self._appetite = min(2 * self._appetite, CLAIMS_PER_BATCH_MAX) if count >= asked else 1
 
     def give_back(self, count: int, *, found_nothing: bool = False) -> None:
-        """Free slots. Set `found_nothing` if a claim has just failed to fill them."""
+        """Mark `count` slots as free. Set `found_nothing` if a claim has just found no tasks for them."""
         if count:
             self.free += count
             self._appetite = 1 if found_nothing else self._appetite
@@ -43,7 +43,10 @@ class Slots:
 
 
 class Slot:
-    """An attempt's slot. Once the handler has returned, a claim for the next task can take it over."""
+    """The unit of a worker's concurrency limit that one running task occupies.
+
+    When the task's handler returns, the slot is either freed or passed straight to a claim for the next task.
+    """
 
     __slots__ = ("_slots",)
 
@@ -52,16 +55,22 @@ class Slot:
 
     @property
     def is_beside_free_slots(self) -> bool:
-        """True if the attempt still has its slot, and the dispatcher is trying to fill others."""
+        """True if this slot is still occupied while some of the worker's other slots are free.
+
+        The worker's claim loop is then already polling for tasks to fill those other slots.
+        """
         return self._slots is not None and self._slots.free > 0
 
     def pass_on(self) -> bool:
-        """Give the slot to the caller. Return False if the attempt no longer has it."""
+        """Detach this slot from its finished task, so that the caller can claim a new task for it.
+
+        Returns False if the slot was already freed or passed on.
+        """
         slots, self._slots = self._slots, None
         return slots is not None
 
     def free(self) -> None:
-        """Free the slot, unless it was passed on."""
+        """Mark the slot as free. Does nothing if `pass_on` has already reserved it for another task."""
         slots, self._slots = self._slots, None
         if slots is not None:
             slots.give_back(1)

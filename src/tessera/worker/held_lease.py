@@ -71,7 +71,11 @@ class HeldLease:
     """
 
     def __init__(self, link: Link, lease: models.Lease, slot: Slot | None = None) -> None:
-        """Track a newly claimed lease. Submitting a successful result may pass `slot` on to the next task."""
+        """Track a newly claimed lease.
+
+        `slot` is the task's share of the worker's concurrency limit. Submitting a successful result may reuse
+        it to claim the next task.
+        """
         self.lease = lease
         self.link = link
         self._slot = slot
@@ -141,9 +145,9 @@ class HeldLease:
     async def heartbeat(self) -> tuple[LeaseStatus, float]:
         """Send a heartbeat. Return the lease's status and the seconds until the next heartbeat is due.
 
-        Heartbeats can extend a lease only up to its hard deadline. If that deadline is near and the work is
-        still active, this also renews the lease. If the store is slow, keep waiting for its response until
-        the lease has certainly expired.
+        An ordinary heartbeat cannot extend a lease past `hard_expires_at`. If that time is near and the work
+        is still active, this also requests a renewal: a new lease with a new fencing token. If the store is
+        slow, this waits for its response until the lease has certainly expired.
         """
         progress, self._unsent_progress = self._unsent_progress, {}
         self._has_progress = False
@@ -235,7 +239,11 @@ class HeldLease:
         return self._send_failure(request | {"ok": False, "error": error}, retry)
 
     async def _send_failure(self, request: dict[str, Any], retry: bool) -> models.Receipt:
-        """Submit a failure. It claims nothing, because the listener may stop the worker in response."""
+        """Submit a failed result.
+
+        Unlike a success, a failure is sent without a claim for the next task. The worker's `Listener` may
+        react to the failure by stopping the worker.
+        """
         if not retry:
             # Not in a batch: an older service rejects the field. The failure must be recorded all the same.
             with suppress(errors.InvalidRequest):
@@ -256,7 +264,7 @@ class HeldLease:
             log.debug("%s: could not store the traceback: %r", self.lease.task_id, error)
 
     async def load_child_outputs(self) -> None:
-        """Add the children's outputs that did not fit in the lease."""
+        """Fetch the child task outputs that the claim's response omitted, and put them in `self.lease`."""
         complete = await self.request(lambda token: children.with_outputs(self._store, self.lease))
         self.lease = structs.replace(self.lease, children=complete)
 
@@ -310,10 +318,11 @@ class HeldLease:
         )
 
     async def was_handed_back(self) -> bool:
-        """Return True if the lease ended with a submit, split, park or release.
+        """Return True if the lease was ended deliberately, rather than by expiry or cancellation.
 
-        A submit is easy to detect: it stores a result with this lease's fencing token. A split, park or
-        release stores no result, so it is inferred when all of these are true:
+        A handler can do that by submitting a result, or by splitting the task into children, parking it to
+        wait for input, or releasing it. A submit stores a result with this lease's fencing token. The other
+        three store no result, so they are inferred when all of these are true:
 
         - The lease is no longer active.
         - The task was not cancelled.
@@ -365,7 +374,10 @@ class HeldLease:
             self._retry_timeout = None
 
     def _check_delay(self) -> None:
-        """Warn if a result is still not accepted, and give up on the request when its time is up."""
+        """Check on the pending request that ends the lease, such as a submit. Runs on a timer.
+
+        Warns once if a submit is slow, and cancels the request when its deadline has passed.
+        """
         assert self._retry_timeout is not None
         loop = asyncio.get_running_loop()
         self._checks += 1

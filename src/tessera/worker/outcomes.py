@@ -12,8 +12,8 @@ class Split(Struct, frozen=True):
     """Return this from a handler to split the task into child tasks.
 
     The task waits until every child has ended and is then claimed again, with the children's outputs in
-    `lease.children`. If there are no children, the handler is called again immediately, and `lease.children`
-    is then true although it is empty.
+    `lease.children`. If `children` is empty, the handler is called again immediately. `lease.children` is
+    then a special empty list that is truthy, so that `if not lease.children` does not split again.
 
     Attributes:
         children: Up to 10,000 dicts, each with a `brief`. See `Tessera.split` for the optional keys.
@@ -86,8 +86,9 @@ class Failed(Exception):
     If it is raised `from` another exception, the traceback of that cause is stored with the attempt.
 
     Attributes:
-        retry: If False, the task is dead immediately. Use this for errors that another attempt cannot fix.
-            If the task has dead or cancelled children, requeuing it also requeues them.
+        retry: If False, the task fails permanently (becomes dead). Use this for errors that another attempt
+            cannot fix. Any dead or cancelled children are then taken to be the cause, so requeuing the task
+            later also requeues those children.
     """
 
     retry = True  # for subclasses that do not call `__init__`

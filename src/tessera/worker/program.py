@@ -228,7 +228,7 @@ class Program:
 
 
 def _tail(file: Any, limit: int = ANALYZED_BYTES_MAX) -> bytes:
-    """Read the last `limit` bytes of a file. The default is as much as is searched for an error's cause."""
+    """Read the last `limit` bytes of a file."""
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - limit))
     return bytes(file.read())

@@ -23,8 +23,9 @@ class Report(Struct, frozen=True):
 
     Attributes:
         lease: The lease under which the attempt ended.
-        word: One of "done", "failed", "split", "parked", "released", "lost" (the lease ended before a result
-            was accepted) or "handed back" (the handler ended the lease itself).
+        word: One of "done", "failed", "split" (waiting for child tasks), "parked" (waiting for input),
+            "released" (back in its queue), "lost" (the lease ended before a result was accepted) or "handed
+            back" (the handler ended the lease itself).
         seconds: The duration of the attempt.
         why: Details, such as the error message. May be empty.
         receipt: The receipt, if a result was submitted.

@@ -1,4 +1,7 @@
-"""One timer for all of a worker's leases. Most tasks end before anything is due for them."""
+"""One timer for the heartbeats and timeouts of all of a worker's leases.
+
+Most tasks finish before their first heartbeat, so an event loop timer for each would be wasted.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +17,9 @@ Callback = Callable[[], None]
 
 
 class SharedTimer:
-    """Calls functions when they are due, along with those that are nearly due.
+    """A timer that runs each callback when it is due, together with any that are nearly due.
 
-    Heartbeats therefore become aligned and share a request.
+    The worker uses this so that the heartbeats of different leases coincide and can be sent in one request.
     """
 
     def __init__(self) -> None:
@@ -37,7 +40,10 @@ class SharedTimer:
             self._tick_at(due)
 
     def hasten(self, callback: Callback, seconds: float) -> None:
-        """Call `callback` after `seconds`, if it is scheduled for a later time."""
+        """Move an already scheduled `callback` forward, so that it runs within `seconds` from now.
+
+        Does nothing if `callback` is not scheduled or is due sooner.
+        """
         if callback in self._times:
             earliest, latest = self._times[callback]
             due = self._loop.time() + seconds
@@ -46,7 +52,7 @@ class SharedTimer:
                 self._tick_at(due)
 
     def cancel(self, callback: Callback) -> None:
-        """Do not call `callback`."""
+        """Cancel the scheduled call of `callback`, if there is one."""
         self._times.pop(callback, None)
 
     def close(self) -> None:

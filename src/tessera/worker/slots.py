@@ -1,4 +1,4 @@
-"""The worker's main loop: a dispatcher that claims tasks for the free slots and starts an attempt at each.
+"""The worker's main loop: claim tasks while there is spare concurrency, and run a handler for each.
 
 Why: docs/decisions/clients-and-workers.md#the-worker-is-an-event-loop
 """
@@ -58,9 +58,11 @@ class Settings(Struct, frozen=True):
 class WorkerRun:
     """One run of a worker on one event loop.
 
-    One dispatcher fills all slots. A finished task's slot is usually refilled by the request that submits its
-    result. If a callback must permit each claim, every slot has its own dispatcher instead, which claims only
-    after the slot's previous task was reported. An error in any part stops the run and is re-raised.
+    The worker has a fixed number of slots, each of which runs one task at a time. Normally, one claim loop
+    (the dispatcher) fills all slots, and the request that submits a result also claims the slot's next task.
+
+    If `may_claim` is given, it must permit each claim. Every slot then has its own dispatcher, which claims
+    only after the slot's previous task was reported. An error in any part stops the run and is re-raised.
     """
 
     def __init__(
@@ -279,7 +281,11 @@ class WorkerRun:
             self._clock.observe(sent_us, leases[-1].claimed_at, self._runtime.elapsed_us())
 
     def _refill(self, finished: list[Slot]) -> Refill | None:
-        """Take over the slots of finished tasks, and return a claim to send along with their results."""
+        """Build a claim for new tasks to replace the `finished` ones, to send along with their results.
+
+        The finished tasks' concurrency slots are reserved for this claim. Returns None if nothing should be
+        claimed.
+        """
         if self._is_single or self._may_claim is not None or self._stopping.is_set():
             return None
         limit = sum(slot.pass_on() for slot in finished)
@@ -304,7 +310,11 @@ class WorkerRun:
         slots.give_back(limit - len(leases), found_nothing=True)
 
     async def _repeat_claim(self, key: str, limit: int, answered: Callable[[list[Lease]], None]) -> None:
-        """Send a refill's claim alone, with its key because a `submit_and_claim` may have obtained leases."""
+        """Claim replacements for finished tasks in a separate request, retrying temporary errors.
+
+        `key` is the idempotency key of any earlier try in a `submit_and_claim` request. If that request
+        leased tasks but its response was lost, reusing the key returns those leases.
+        """
         while not self._stopping.is_set():
             claim = self._claim(self._settings.queues, key, 0, limit)
             try:
@@ -320,9 +330,9 @@ class WorkerRun:
     async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
         """Await a request. If the worker stops first, cancel the request and return None.
 
-        `last_seconds` gives the request that much extra time before it is cancelled. Use it for a claim that
-        does not long-poll. Such a claim may already have leased a task, and the worker needs the response to
-        release it.
+        After the worker stops, the request gets `last_seconds` more to finish before it is cancelled. Set
+        this for a claim that returns promptly: the claim may already have leased a task, and the worker needs
+        the response to release that task.
         """
         request = asyncio.ensure_future(awaitable)
         stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())
@@ -352,7 +362,7 @@ class WorkerRun:
                 await asyncio.gather(*releases, return_exceptions=True)
 
     async def _has_drained(self, slots: Slots) -> bool:
-        """Return True if the worker exits when its queues are empty, and they are."""
+        """Return True if the worker should exit because `drain` is set and no unfinished tasks remain."""
         if not self._settings.drain or slots.free < slots.size:
             return False
         response = await self._unless_stopped(self._async_store.counts())
@@ -366,7 +376,10 @@ class WorkerRun:
             self._spawn(self._process(lease, Slot(slots)))
 
     async def _process(self, lease: Lease, slot: Slot) -> None:
-        """Run an attempt and report it. After an error, which stops the run, the slot is not freed."""
+        """Run the handler for one leased task, report the outcome to the listener, and free `slot`.
+
+        If this raises, the whole worker stops, so the slot is left occupied.
+        """
         held = HeldLease(self._link, lease, slot)
         kind = lease.kind if lease.kind in self._handlers else ANY
         with _in_trace(lease) as span:
@@ -388,9 +401,10 @@ class WorkerRun:
         slot.free()
 
     async def _claim_beside_poll(self, slot: Slot) -> None:
-        """Claim a task for a slot that became vacant during the dispatcher's long poll.
+        """Claim a task for `slot` immediately, although the main claim loop is already long polling.
 
-        The attempt may have made room under a limit, which a long poll notices only when the service retries.
+        The task that just left `slot` may have been blocking others through a concurrency limit. The long
+        poll would find those tasks only at the service's next periodic retry.
         """
         self._vacated.append(slot)
         await asyncio.sleep(0)  # the other attempts of a batch share the claim

@@ -1,8 +1,8 @@
 """Async access to the worker's store.
 
-A service is accessed through the async client. A file or database is written through its engine's interface
-for event loops, and read in a thread pool. Any other transport is synchronous, so it runs in the thread pool.
-The operations are the same in all cases, except that claims can long-poll only on a service.
+A remote service is accessed through the async client. For a store opened in this process, writes use the
+storage engine's asyncio interface and reads run in a thread pool. Any other transport runs entirely in the
+thread pool. The operations are the same in all cases, except that claims can long-poll only on a service.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class ThreadedTransport:
 
 
 class LoopTransport(ThreadedTransport):
-    """An async adapter for a store that is open in this process. Its writes do not occupy a thread each."""
+    """An async adapter for a store that is open in this process. Writes are awaited without a thread."""
 
     def __init__(self, transport: LocalTransport, threads: ThreadPoolExecutor, writes: LoopWrites) -> None:
         super().__init__(transport, threads)

@@ -77,11 +77,13 @@ class Worker:
                 then to `./tessera.db`. If you pass an open store, the worker does not close it.
             name: The worker's name in leases and events. Defaults to `HOST:PID`.
             parallel: The maximum number of handlers that run concurrently.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key allows.
+            effect_classes: Claim only tasks with these kinds of side effects, such as `["read"]`. Defaults to
+                all that the API key allows.
             wait_seconds: How long each claim waits for a task (long polling), from 0 to 30. Applies only when
                 the store is a service.
-            poll_seconds: The longest pause between claims when not long-polling, as on a local store. On a
-                file or PostgreSQL, a new task ends the pause unless `ask_before_claims` is used.
+            poll_seconds: The longest pause between claims when not long-polling, as on a local store. With an
+                SQLite file or PostgreSQL, a new task ends the pause early, unless a callback was set with
+                `Worker.ask_before_claims`.
             grace_seconds: How long handlers may keep running after the worker is asked to stop.
             listener: Receives a report for each attempt. By default, reports are logged to `tessera.worker`.
             key: The API key with which to open `store`.
@@ -93,7 +95,7 @@ class Worker:
         if parallel < 1:
             raise ValueError("parallel must be at least 1")
         if key is not None and isinstance(store, Tessera):
-            raise ValueError("key cannot be used with an open store; pass store.as_key(key) instead")
+            raise ValueError("`key` cannot be used with an open store; pass store.as_key(key) instead")
         self._store = store
         self._key = key
         self._runtime = runtime or real_runtime()
@@ -175,7 +177,7 @@ class Worker:
         Raises:
             TesseraError: A claim failed permanently, for example because the API key was revoked.
                 `Unavailable` and `RateLimited` are retried instead.
-            Unfit: A handler raised `Unfit`.
+            Unfit: A handler reported that this worker cannot process any task.
             ValueError: No handler is registered.
             RuntimeError: The worker is already running, or this thread runs an event loop.
         """
@@ -193,7 +195,7 @@ class Worker:
 
         Raises:
             TesseraError: The claim failed permanently, for example because the queue does not exist.
-            Unfit: The handler raised `Unfit`.
+            Unfit: The handler reported that this worker cannot process any task.
             ValueError: No handler is registered.
             RuntimeError: The worker is already running, or this thread runs an event loop.
         """
@@ -212,7 +214,7 @@ class Worker:
 
         Raises:
             TesseraError: A claim failed permanently, for example because the API key was revoked.
-            Unfit: A handler raised `Unfit`.
+            Unfit: A handler reported that this worker cannot process any task.
             ValueError: No handler is registered.
             RuntimeError: The worker is already running.
         """

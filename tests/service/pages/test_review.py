@@ -59,12 +59,12 @@ def test_a_person_comments_on_lines_and_decides_once(
     assert "Keep it." in opened.text
     assert "Almost." in opened.text
     assert "needs a comment" in ui.send(path, path, 400, decision="request-changes").text
-    assert "not about this commit" in ui.send(path, path, 400, decision="approve", commit="0" * 40).text
+    assert "for a different commit" in ui.send(path, path, 400, decision="approve", commit="0" * 40).text
     assert "submitted the change" in as_author.send(path, path, 403, decision="approve").text
     ui.send(path, path, 403, decision="approve", form="wrong")
     ui.send(path, path, decision="request-changes", **{"at.0.-11": "Keep it.", "at.0.12": " "})
 
-    assert "no longer waits" in ui.post(path, {**page.form(path), "decision": "approve"}, 409).text
+    assert "already answered" in ui.post(path, {**page.form(path), "decision": "approve"}, 409).text
     assert "maintainer requested changes" in ui.get(path).text
     assert service.get(f"/v1/questions/{question_id}").json["answer"] == {
         "commit": COMMIT,

@@ -1,4 +1,4 @@
-"""Assembly of the OpenAPI document from the HTTP operations and the built-in routes."""
+"""Build the OpenAPI document from the HTTP operations and the built-in routes."""
 
 from __future__ import annotations
 

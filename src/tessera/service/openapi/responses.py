@@ -147,8 +147,8 @@ class Responses:
 def _result_models(row: Row) -> list[type[Any]]:
     """Return the models that an operation can return.
 
-    Most operations return one model. If that model has a msgspec tag, it belongs to a union. The operation's
-    return annotation then lists all the models. For a generator, they are in its return type.
+    Most operations return a single model, `row.answer`. If `row.answer` has a msgspec tag, it is one member
+    of a union, and all members are read from the operation's return annotation.
     """
     if row.answer.__struct_config__.tag is None:
         return [row.answer]

@@ -20,7 +20,7 @@ from tessera.service.responses import Response
 
 
 class Admin(Handlers):
-    """Handlers for actions on tasks, API keys and pausing queues."""
+    """Handlers that list and revoke API keys, pause and resume queues, and act on a single task."""
 
     async def note(self, request: PageRequest) -> Response:
         """Add a note for the task's next worker."""

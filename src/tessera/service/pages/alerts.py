@@ -18,13 +18,13 @@ if TYPE_CHECKING:
 
 
 class AlertPages:
-    """Handlers for `/admin/alerts`. `notifier` is None if this service has no rules."""
+    """Handlers for `/admin/alerts`. `notifier` is None if this service has no alert rules."""
 
     def __init__(self, actions: PageActions, attention: AttentionCache, notifier: Notifier | None) -> None:
         self._actions, self._attention, self._notifier = actions, attention, notifier
 
     async def show(self, request: PageRequest) -> Response:
-        """Show the page. Alerts span all queues, so it requires an admin key."""
+        """Show the alerts page. This requires an admin key, because alerts span all queues."""
         check_query(request.fields, "after", "tested")
         grants.require_admin(request.caller)
         after = request.fields.get("after")

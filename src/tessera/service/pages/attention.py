@@ -88,7 +88,7 @@ class AttentionCache:
         self._cache: dict[str | None, tuple[int, str, Attention]] = {}
 
     def invalidate(self, request: PageRequest) -> None:
-        """Drop the cached summary for the signed-in API key. Call this after the user changes something."""
+        """Drop the cached summary for the user's API key. Call this after the user changes something."""
         self._cache.pop(request.caller.key_id, None)
 
     async def page(
@@ -105,7 +105,7 @@ class AttentionCache:
         return await self._actions.engine.compute(rendering)
 
     async def summary(self, request: PageRequest, *, refresh: bool = False) -> Attention:
-        """Return the summary for the signed-in key's queues. `refresh` bypasses the cache."""
+        """Return what needs attention in the signed-in user's queues. `refresh` bypasses the cache."""
         now_us = self._actions.runtime.elapsed_us()
         at_us, version, cached = self._cache.get(request.caller.key_id, (0, "", None))
         refresh = refresh or version != request.version
@@ -121,7 +121,7 @@ class AttentionCache:
     async def suggest_queue(self, request: PageRequest, error: TesseraError) -> TesseraError:
         """Improve a `NotFound` error for a misspelled queue by suggesting a similar queue name.
 
-        Only queues that the signed-in key can access are suggested. If there is nothing to suggest, `error`
+        Only queues that the signed-in user can access are suggested. If there is nothing to suggest, `error`
         is returned unchanged.
         """
         name = request.path_params.get("queue") or request.fields.get("queue")
@@ -132,7 +132,7 @@ class AttentionCache:
         return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
 
     async def open_questions(self, request: PageRequest, queue: str | None) -> list[models.Question]:
-        """Return the open questions that the signed-in key may answer.
+        """Return the open questions that the signed-in user may answer.
 
         Only non-blocking questions are included, meaning that the worker keeps running after it asks.
         """
@@ -198,7 +198,7 @@ def totals_by_state(queues: dict[str, models.QueueHealth]) -> dict[str, int]:
 
 
 def _may_answer(request: PageRequest, question: models.Question) -> bool:
-    """Return True if the signed-in API key may answer the question.
+    """Return True if the signed-in user's API key may answer the question.
 
     The key must have access to the task's kind. A key cannot answer its own question, unless it is an admin
     key.

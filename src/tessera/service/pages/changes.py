@@ -1,6 +1,7 @@
-"""Bulk task changes started from the web UI.
+"""Bulk task changes (requeue, cancel, dismiss, edit and undo) started from the web UI.
 
-A change runs in the background, one batch at a time. Its progress is shown to the API key that started it.
+A change runs in the background, one batch at a time. Only users signed in with the API key that started a
+change see its progress.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Progress(Struct):
 
     @property
     def undoable(self) -> bool:
-        """True if the change has finished, affected some tasks and can still be undone."""
+        """True if this bulk change has finished, affected some tasks and can still be undone."""
         return not self.running and not self.undone and self.verb != "undo" and self.done > 0
 
 
@@ -66,14 +67,14 @@ class Changes:
         self._last = 0
 
     def find(self, request: PageRequest, number: str | None) -> Progress | None:
-        """Return the progress of a change by its number, if the signed-in key started it."""
+        """Return the progress of bulk change `number`, or None unless this user's API key started it."""
         found = (
             self._progress.get(int(number)) if number and number.isdecimal() and len(number) < 10 else None
         )
         return found if found is not None and found.key_id == request.caller.key_id else None
 
     def latest(self, request: PageRequest) -> list[Progress]:
-        """Return the changes that the signed-in API key started, newest first.
+        """Return the bulk task changes that were started with the user's API key, newest first.
 
         Changes that affected no task are omitted.
         """
@@ -85,7 +86,10 @@ class Changes:
         return own[::-1]
 
     async def requeue(self, request: PageRequest, *selections: models.TaskFilter | Sequence[str]) -> Progress:
-        """Requeue the listed tasks, or all dead or cancelled tasks that match the filters, together."""
+        """Requeue the selected dead or cancelled tasks as one bulk change.
+
+        Each selection is a list of task ids or a filter.
+        """
 
         async def everything() -> AsyncIterator[list[str]]:
             yield [task_id async for batch in self._unresolved(request, selections) for task_id in batch]

@@ -21,14 +21,17 @@ LINES_MAX: Final = 4  # more lines cannot be told apart
 
 
 class Link(Struct, frozen=True):
-    """The page that a bucket opens, and a label that describes it."""
+    """A link that opens when the user clicks one time interval of a chart."""
 
     path: str
     label: str
 
 
 class Bucket(Struct, frozen=True):
-    """One row of a chart. A partial bucket has not ended yet."""
+    """One time interval of a chart, which is a row in its data table.
+
+    `partial` is True if the interval has not ended yet.
+    """
 
     start: str
     end: str
@@ -65,14 +68,22 @@ class Chart(Struct, frozen=True):
 
 
 class Split(Struct, frozen=True):
-    """The colour of each named series, and a function that returns the page that its legend entry opens."""
+    """How to draw a chart that has one series per queue, worker or model.
+
+    `colours` maps each series name to its colour. `path(name)` returns the URL that the series' legend entry
+    links to.
+    """
 
     colours: dict[str, str]
     path: Callable[[str], str]
 
 
 class Metric(Struct, frozen=True):
-    """How to chart one field of a series. `unsplit` has the name, colour and field of each default column."""
+    """How to chart one metric, such as throughput or cost.
+
+    When the chart is split by queue, worker or model, each series plots `field`. Otherwise, `unsplit` lists
+    the series to show, as (label, colour, field) tuples.
+    """
 
     title: str
     caption: str
@@ -143,7 +154,11 @@ METRICS: Final = {
 
 
 def chart(name: str, found: Statistics, rows: list[Bucket], split: Split | None = None) -> Chart:
-    """Return the chart of one metric: its total, or with `split` each of the series of `found`."""
+    """Return the chart of the metric called `name`, using the statistics in `found`.
+
+    By default, the chart shows overall totals. If `split` is given, it shows one series per queue, worker or
+    model.
+    """
     metric = METRICS[name]
     unit = _unit(metric.field)
     caption = metric.caption.format(bucket=bucket_name(found.bucket_seconds))
@@ -180,13 +195,19 @@ def chart(name: str, found: Statistics, rows: list[Bucket], split: Split | None 
 
 
 def _longest_only(columns: list[Column]) -> list[Column]:
-    """Leave a colour only to the columns with the longest durations, so that only those are drawn."""
+    """Return `columns` with the colour cleared on all but the `LINES_MAX` slowest series.
+
+    A series without a colour is not drawn, but still appears in the chart's table and tooltip.
+    """
     longest = sorted(columns, key=lambda column: -median(filter(None, column.values)))[:LINES_MAX]
     return [column if column in longest else replace(column, colour="") for column in columns]
 
 
 def buckets(found: Statistics, period: Period, link: Callable[[int, int], Link | None]) -> list[Bucket]:
-    """Return a chart's rows. `link` is called with each bucket's index and start time."""
+    """Return the time intervals (buckets) along a chart's x-axis.
+
+    `link` is called with each bucket's index and start time, and returns the link for that bucket.
+    """
     size = found.bucket_seconds
     return [
         Bucket(stamp(start), stamp(start + size), start + size > period.now, link(index, start))
@@ -195,7 +216,7 @@ def buckets(found: Statistics, period: Period, link: Callable[[int, int], Link |
 
 
 def bucket_name(seconds: int) -> str:
-    """Name a bucket size, such as `hour` or `3 hours`."""
+    """Return the name of a chart interval of this length, such as `hour` or `3 hours`."""
     return {MINUTE: "minute", HOUR: "hour", DAY: "day"}.get(seconds) or plural(seconds // HOUR, "hour")
 
 

@@ -1,4 +1,4 @@
-"""The charts at `/admin/charts`, and those that other pages embed."""
+"""The charts at `/admin/charts`, and the charts that other pages embed."""
 
 from __future__ import annotations
 
@@ -43,7 +43,11 @@ class ChartsPage(Handlers):
 
 
 def charts(found: Statistics, period: Period, view: Mapping[str, str], palette: Palette) -> list[Chart]:
-    """Return the charts that apply to a view, which holds the split and the filters as query parameters."""
+    """Return the charts to show for the query parameters in `view`.
+
+    `view` may filter by `queue`, `worker` or `model`. Its `by` parameter splits each chart into one series
+    per queue, worker or model.
+    """
     names = ["throughput", "failures", "backlog", "wait", "run", "cost"]
     if _has_only_jobs(view):
         names = ["cost", "tokens"]
@@ -78,7 +82,10 @@ def _has_only_jobs(view: Mapping[str, str]) -> bool:
 def _link(
     period: Period, view: Mapping[str, str], dead: list[int] | None, index: int, start: int
 ) -> Link | None:
-    """Link a bucket to a closer view, or to its tasks if no finer buckets exist."""
+    """Return the link for the chart interval that begins at `start`.
+
+    The link zooms in on the interval. If the chart cannot zoom further, the link lists the interval's tasks.
+    """
     if (closer := period.zoomed(start)) is not None:
         return Link(path_of("admin", "charts", **closer.fields, **view), "Zoom in")
     if "model" in view:  # tasks cannot be filtered by model

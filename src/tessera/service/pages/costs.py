@@ -1,4 +1,4 @@
-"""The costs of model jobs at `/admin/costs`."""
+"""The page that shows the costs of LLM calls, at `/admin/costs`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class CostsPage(Handlers):
     """The handler for the costs page."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show the costs of a range or of one UTC day: over time, and by queue, model and worker."""
+        """Show LLM costs for a time range or one UTC day: over time, and by queue, model and worker."""
         check_query(request.fields, "within", "day")
         period = self._period(request)
         groups = {

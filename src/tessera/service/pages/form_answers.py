@@ -33,7 +33,7 @@ _PLAINER: Final = {  # the validator's messages about bounds
 
 
 class Answer:
-    """The JSON for a submitted form. It is only meaningful if there are no `errors`.
+    """A submitted form, converted to JSON. `json` is valid only if `errors` is empty.
 
     Attributes:
         errors: The label and the problem of each invalid field, keyed by the name of its input.
@@ -72,13 +72,21 @@ class Answer:
         return [text.replace("\r\n", "\n") for text in self._given.get(field.input, []) if text]
 
     def _is_untouched(self, field: Field) -> bool:
-        """Return True if a group is empty, or only shows the defaults of fields that it does not need."""
+        """Return True if the user left `field` blank or at its prefilled value.
+
+        A group (the inputs of a nested object) is untouched if it has no default of its own and all its
+        inputs are untouched.
+        """
         if field.widget != "group":
             return self._texts(field) in ([], field.prefilled)
         return field.default is None and all(map(self._is_untouched, field.parts))
 
     def _empty(self, field: Field) -> bytes | None:
-        """Return the JSON for an empty field. Clearing a default must not bring it back by omission."""
+        """Return the JSON for a field that was left blank, or None to omit the field.
+
+        If the user cleared a prefilled default, omitting the field would restore that default. The field is
+        then sent as null, `""` or `[]`, if its type allows. Raises `InvalidRequest` if a value is required.
+        """
         was_shown = field.input in self._given or (field.widget == "choices" and "complete" in self._given)
         if not field.required and not (field.default and was_shown):
             return None

@@ -37,9 +37,10 @@ class LimitPages(Handlers):
         )
 
     async def define(self, request: PageRequest) -> Response:
-        """Set a limit to the numbers in the submitted form.
+        """Set a concurrency or rate limit from the submitted form.
 
-        A queue's limit without numbers is removed. A limit across all queues then shares only its pauses.
+        If the form's numbers are blank, a limit on one queue is removed. A limit across all queues is kept
+        without numbers, so pausing its resource still pauses that resource in every queue.
         """
         numbers = {
             name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)
@@ -49,14 +50,17 @@ class LimitPages(Handlers):
                 request, "define_limit", _params_from_form(request, models.DefineLimit, **numbers)
             )
         elif request.form_value("kind").strip() or not (resource := request.form_value("resource").strip()):
-            raise InvalidRequest("a limit across all queues needs a resource, and cannot have a kind")
+            raise InvalidRequest(
+                "a limit across all queues needs a resource (such as provider:openai), "
+                "and cannot have a task kind"
+            )
         else:
             params = models.decode(strict_json({"resource": resource, **numbers}), models.DefineSharedLimit)
             await self._actions.write(request, "define_shared_limit", params)
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))
 
     async def unshare(self, request: PageRequest) -> Response:
-        """Remove the shared limit that the form names."""
+        """Remove the limit across all queues on the resource named in the form."""
         params = models.convert({"resource": request.form_value("resource")}, models.SharedLimitRef)
         await self._actions.write(request, "remove_shared_limit", params)
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))

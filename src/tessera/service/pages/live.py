@@ -1,9 +1,10 @@
-"""The long poll that notifies an open page of changes.
+"""The long poll that tells an open web UI page when to refresh.
 
 All pages share one watcher, which reads the store only after a commit and only while a page is waiting.
 
-Progress, transcripts and steps write no event, so the watcher also compares those of leased tasks. PostgreSQL
-does not announce such commits, so there it polls while leases exist.
+Most changes appear in the event log. Progress reports, transcripts and steps do not, so the watcher compares
+them with its previous snapshot for each leased task. PostgreSQL sends no notification for a commit without
+events, so on PostgreSQL the watcher polls while any task is leased.
 """
 
 from __future__ import annotations
@@ -32,7 +33,10 @@ _REST_FACTOR: Final = 10  # the watcher reads the store for at most a tenth of t
 
 
 class LiveUpdates:
-    """Counts the changes in each queue, and holds requests until a count that they may see has changed."""
+    """Serves the long polls with which open web UI pages wait for changes.
+
+    Changes are counted per queue. A poll returns when a queue that its user can access has changed.
+    """
 
     def __init__(self, actions: PageActions) -> None:
         self._actions = actions
@@ -47,7 +51,10 @@ class LiveUpdates:
         self._stopping = False
 
     def version(self, caller: Caller | None) -> str:
-        """Return a value that changes with the queues that `caller` can see. None stands for the board."""
+        """Return a version string that changes whenever a queue visible to `caller` changes.
+
+        Pass None for the public status board, which has no signed-in user and shows all queues.
+        """
         seen = (
             count
             for name, count in self._changes.items()
@@ -60,16 +67,17 @@ class LiveUpdates:
         self._committed = True
 
     def stop(self) -> None:
-        """End all waits."""
+        """Make all pending long polls return now, and stop watching the store."""
         self._stopping = True
         self._updated.set()
         if self._watcher is not None:
             self._watcher.cancel()
 
     async def wait(self, request: PageRequest) -> Response:
-        """Return the current version as soon as it differs from `version`, or after `WAIT_SECONDS`.
+        """Handle a page's long poll: wait until the page's data changes, then respond with its new version.
 
-        A browser that is already waiting on several connections gets an immediate response.
+        The page sends the version that it has in the `version` query parameter. The wait ends after
+        `WAIT_SECONDS` at most. A browser that already has several polls open gets an immediate response.
         """
         check_query(request.fields, "version")
         caller = None if request.session is None else request.caller

@@ -7,7 +7,10 @@ from pathlib import Path
 
 
 def uids(client_port: int, server_port: int) -> frozenset[int]:
-    """Return the owners of the local TCP sockets between two ports. A remote client has none."""
+    """Return the user ids that own a local TCP connection from `client_port` to `server_port`.
+
+    The set is empty if the client is on another machine.
+    """
     client, server = f":{client_port:04X}", f":{server_port:04X}"
     found: set[int] = set()
     for table in ("tcp", "tcp6"):

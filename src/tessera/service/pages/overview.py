@@ -19,7 +19,7 @@ class Overview(Handlers):
     """Handlers for the pages that summarise the whole store."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show what needs attention, and what is happening."""
+        """Show the overview page: what needs attention, running tasks and recent statistics."""
         check_query(request.fields, "change")
         attention = await self._attention.summary(request, refresh=True)
         period = requested({}, self._actions.runtime.now_us())

@@ -197,7 +197,7 @@ def render(
 ) -> Response:
     """Render a page as a response, with security headers and an ETag.
 
-    A page may load scripts only if it has a session, or if `scripts` is set.
+    The page may load scripts only if the user is signed in, or if `scripts` is set.
     """
     session = request.session
     body = page(

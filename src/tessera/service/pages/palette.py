@@ -11,15 +11,16 @@ _NAMES_MAX: Final = 1_000  # per dimension
 
 
 class Palette:
-    """Remembers each name's colour, so that it is the same in every chart and period."""
+    """Remembers the colour of each queue, worker and model, so that it is the same in every chart."""
 
     def __init__(self) -> None:
         self._known: dict[str, dict[str, str]] = {}
 
     def colours(self, dimension: str, names: Sequence[str]) -> dict[str, str]:
-        """Return a different colour for each of a chart's names.
+        """Return the colour of each series name in one chart. `dimension` is "queue", "worker" or "model".
 
-        If two names share a colour, because there are more names than colours, the later one gets another.
+        A name keeps the colour that it had in earlier charts. If two of `names` had the same colour, the
+        later name is reassigned the least used free colour.
         """
         known = self._known.setdefault(dimension, {})
         chosen: dict[str, str] = {}

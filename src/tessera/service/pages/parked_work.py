@@ -1,4 +1,7 @@
-"""The pages under `/work`, where people answer parked tasks and workers' questions."""
+"""The pages under `/work`, where people answer workers' questions.
+
+A question is either blocking (its task is parked until the answer arrives) or non-blocking.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +32,10 @@ _MODES = ("fields", "text", "json")
 
 
 class Work(Handlers):
-    """Handlers for listing and answering parked tasks and questions."""
+    """Handlers for listing and answering questions, including those of parked (waiting) tasks."""
 
     async def tasks(self, request: PageRequest) -> Response:
-        """List the parked tasks and questions that the signed-in key may answer."""
+        """List the open questions, blocking and non-blocking, that the signed-in user may answer."""
         check_query(request.fields, "queue", "resumed", "answered", "question")
         queue = request.fields.get("queue") or None
         found: dashboard_queries.ParkedTasks = await self._actions.read(
@@ -61,7 +64,7 @@ class Work(Handlers):
         )
 
     async def task(self, request: PageRequest) -> Response:
-        """Show a parked task and the form for answering it."""
+        """Show a parked task (a task that is waiting for input) and the form for answering it."""
         check_query(request.fields, "as")
         mode = request.fields.get("as")
         if mode not in (None, *_MODES):
@@ -69,10 +72,15 @@ class Work(Handlers):
         return await self._parked_page(request, await self._load_task(request), mode, None)
 
     async def resume(self, request: PageRequest) -> Response:
-        """Resume a parked task with the submitted answer, if it still waits for the form's question."""
+        """Resume a parked (waiting) task with the submitted answer.
+
+        Raises `InvalidState` if the task has asked another question since the form was loaded.
+        """
         found, park = await self._load_task(request), _park(request)
         if park != found.view.parks:
-            raise InvalidState("the task has asked a new question since, so your answer was not sent")
+            raise InvalidState(
+                "the task has asked a new question, so your answer was not sent; reload the page"
+            )
         unanswered = models.ListQuestions(task_id=found.view.task_id, open=True)
         asked: models.Questions = await self._actions.read(request, "questions", unanswered)
         question_id = next((each.question_id for each in asked.questions if each.park == park), None)
@@ -93,7 +101,7 @@ class Work(Handlers):
         return await self._question_page(request, question, request.fields.get("as"), None)
 
     async def answer(self, request: PageRequest) -> Response:
-        """Answer a question. The worker receives the answer with its lease."""
+        """Store the submitted answer to a question, where the task's worker can read it."""
         question = await self._load_question(request)
         try:
             convert = partial(_answer_json, request, question_list.schema_of(question))
@@ -109,7 +117,10 @@ class Work(Handlers):
         return redirect(path_of("work", "questions", params.question_id))
 
     async def _given_answer(self, request: PageRequest, task_id: str) -> str:
-        """Return the stored answer to the task's question that the query names, or an empty string."""
+        """Return the answer to the question whose id is in the URL's `question` parameter, as text.
+
+        The result is empty unless that question belongs to `task_id` and has been answered.
+        """
         if question_id := request.fields.get("question"):
             with suppress(Forbidden, NotFound, ScopeDenied):
                 params = models.convert({"question_id": question_id}, models.QuestionRef)
@@ -199,7 +210,9 @@ def _answer_json(request: PageRequest, schema: str | None) -> bytes:
     if mode == "json":
         return form_answers.json_of(request.form_value("input"), "Input")
     if mode != "fields" or (fields := _fields(schema)) is None:
-        raise InvalidRequest("this form cannot be used for the task; submit the answer as text or as JSON")
+        raise InvalidRequest(
+            "the form does not fit this question; reload the page, or answer as text or as JSON"
+        )
     return form_answers.Answer(fields, request.form).checked()
 
 
@@ -210,7 +223,8 @@ def _fields(schema: str | None) -> list[schema_form.Field] | None:
 def _park(request: PageRequest) -> int:
     """Return the form's `park` number, which identifies the question that the form answers.
 
-    A task can be parked several times. The number is 1 for the first time, 2 for the second, and so on.
+    A task can be parked (made to wait for input) several times. The number is 1 for the first time, 2 for the
+    second, and so on.
     """
     text = request.form_value("park")
     if not text.isascii() or not text.isdigit() or not 0 < len(text) < 16:

@@ -1,4 +1,4 @@
-"""The period that a page of statistics covers, and the query that reads it."""
+"""The time period that a statistics page covers, and the queries that read its statistics."""
 
 from __future__ import annotations
 
@@ -32,9 +32,10 @@ _COUNTERS: Final = Guarded(report.counters)
 
 
 class Period(Struct, frozen=True):
-    """A period, divided into buckets. Times are seconds since the epoch.
+    """A time period, divided into intervals of `bucket` seconds. Times are seconds since the epoch.
 
-    `within` names the range if the period ends now, and is empty otherwise.
+    For a period that ends now, `within` is its preset length, such as "1h" or "7d". For a period with
+    explicit start and end times, `within` is empty.
     """
 
     since: int
@@ -52,7 +53,7 @@ class Period(Struct, frozen=True):
 
     @property
     def label(self) -> str:
-        """The range in words, such as `last day`. It is empty for a fixed period."""
+        """The period in words, such as `last day`. Empty if it has explicit start and end times."""
         return SPANS.get(self.within, "")
 
     def coarse(self) -> Period:
@@ -62,7 +63,10 @@ class Period(Struct, frozen=True):
         return Period(self.since // DAY * DAY, -(-self.until // DAY) * DAY, DAY, self.now, self.within)
 
     def zoomed(self, start: int) -> Period | None:
-        """Return a period that shows one bucket in more detail, or None if no finer buckets exist."""
+        """Return a shorter period that zooms in on the interval beginning at `start`.
+
+        Returns None if no finer intervals are available.
+        """
         length = DAY if self.bucket > HOUR else self.bucket  # a whole day shows what came before and after
         since = start - (length - self.bucket) // 2 // HOUR * HOUR
         closer = between(since, since + length, self.now)
@@ -82,7 +86,7 @@ def seconds_of(text: str, name: str = "time") -> int:
 def between(since: int, until: int, now: int, within: str = "") -> Period:
     """Return the period between two times, widened to whole buckets and without future buckets."""
     if not 0 <= since < until or since > now:
-        raise InvalidRequest("the period must start in the past, and before it ends")
+        raise InvalidRequest("the period must start in the past, and its start must be before its end")
     if until - since > _LONGEST_DAYS * DAY:
         raise InvalidRequest(f"the period must be at most {_LONGEST_DAYS} days long")
     bucket = next((size for longest, size in _BUCKETS if until - since <= longest), DAY)
@@ -97,7 +101,7 @@ def requested(fields: Mapping[str, str], now_us: int, default: str = "1d") -> Pe
     now = now_us // SECOND_US
     if fields.get("since") or fields.get("until"):
         if fields.get("within") or not (fields.get("since") and fields.get("until")):
-            raise InvalidRequest("specify either within, or both since and until")
+            raise InvalidRequest("specify either `within`, or both `since` and `until`")
         return between(seconds_of(fields["since"], "since"), seconds_of(fields["until"], "until"), now)
     within = fields.get("within") or default
     if within not in _LENGTHS:
@@ -118,7 +122,11 @@ async def read_statistics(
 async def read_table(
     actions: PageActions, request: PageRequest, period: Period, **options: str | int
 ) -> Statistics:
-    """Read a period's statistics for a table, whose only durations are the run times in each row's totals."""
+    """Read a period's statistics for the table of queues or workers.
+
+    To save time, this omits wait times and per-interval run times. It includes each row's overall run time
+    percentiles.
+    """
     found: Statistics = await actions.read(request, _TABLE, _params(period, options))
     return found
 
@@ -126,7 +134,7 @@ async def read_table(
 async def read_counters(
     actions: PageActions, request: PageRequest, period: Period, **options: str | int
 ) -> Statistics:
-    """Read a period's statistics without any durations."""
+    """Read a period's counts and costs, omitting the wait time and run time percentiles."""
     found: Statistics = await actions.read(request, _COUNTERS, _params(period, options))
     return found
 

@@ -18,7 +18,11 @@ HEADING_CHARS_MAX = 240
 
 
 class Row(Struct, frozen=True):
-    """An open question. `park` is None if the worker keeps running. `buttons` answer it in the list."""
+    """One open question in the web UI's list of questions.
+
+    `park` counts how often the task has been parked (made to wait for input), and is None for a non-blocking
+    question. `buttons` is set if the user can answer with one click, directly in the list.
+    """
 
     path: str
     task_id: str
@@ -33,7 +37,11 @@ class Row(Struct, frozen=True):
 
 
 def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[models.Question]) -> list[Row]:
-    """Return rows for parked tasks and then for running ones. `known` supplies the questions of parks."""
+    """Build the rows of the question list: blocking questions first, then non-blocking ones.
+
+    `parked` holds the tasks that are waiting for an answer, and `running` the non-blocking questions. `known`
+    is searched for the full question of each waiting task.
+    """
     of_park = {(question.task_id, question.park): question for question in known}
     rows = []
     for task in parked.tasks:
@@ -54,7 +62,10 @@ def schema_of(question: models.Question) -> str | None:
 
 
 def heading_and_rest(text: str) -> tuple[str, str]:
-    """Split a question into a heading and the text beneath it. Together they show all of it."""
+    """Split a question into a heading (its first line) and a body (the remaining lines).
+
+    If the first line is too long, the heading is truncated and the body is the whole question.
+    """
     first, _, rest = text.strip().partition("\n")
     if len(first) > HEADING_CHARS_MAX:
         return first[: HEADING_CHARS_MAX // 2] + "…", text
@@ -79,7 +90,11 @@ def _cut(text: str) -> tuple[str, bool]:
 
 
 def _ways(question: models.Question | None) -> tuple[bool, schema_form.Field | None]:
-    """Return whether a question is a review, and the field with which the list can answer it."""
+    """Return `(is_review, buttons)` for a question's row in the question list.
+
+    `is_review` is True for a code review. `buttons` is the form field to show as one-click answer buttons, or
+    None if the user must open the question's page.
+    """
     if question is None or (schema := schema_of(question)) is None:
         return False, None
     if reviews.path_for(question):

@@ -24,7 +24,7 @@ class QueuesPage(Handlers):
     """The handler for the table of queues."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show the queues that the signed-in key can access, by default with the most dead tasks first."""
+        """Show the queues that the signed-in user can access, by default with the most dead tasks first."""
         check_query(request.fields, "change", "within", "sort")
         period = requested(request.fields, self._actions.runtime.now_us()).coarse()
         sorting = Sorting(request.fields, *_PRESENT)

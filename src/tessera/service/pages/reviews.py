@@ -1,7 +1,7 @@
-"""The page on which a person reads a diff and decides on it.
+"""The code review page, on which a person reads a diff and approves or rejects it.
 
-The page needs no script. The number of a line is a button that submits the form, and the response has a new
-field for a comment on that line, together with everything that was entered so far.
+The page needs no JavaScript. Each line number in the diff is a submit button. Clicking it reloads the page
+with a comment box on that line, and keeps everything entered so far.
 """
 
 from __future__ import annotations
@@ -29,15 +29,19 @@ _LANDINGS: Final = ".landing"  # ends the name of a queue of landings
 
 
 class ReviewPage(Handlers):
-    """Handlers for reading a review and deciding on it."""
+    """Handlers for showing a code review and recording the reviewer's decision."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show the diff that a question is about."""
+        """Show the diff that a review request asks a person to approve."""
         check_query(request.fields)
         return await self._page(request, *await self._load(request))
 
     async def submit(self, request: PageRequest) -> Response:
-        """Open a field for a line comment, or record the verdict."""
+        """Handle the review form, and record the reviewer's decision.
+
+        If the user clicked a line number instead of a decision, show the page again with a comment box on
+        that line.
+        """
         question, review = await self._load(request)
         decision = request.form_value("decision")
         if not decision:
@@ -47,9 +51,11 @@ class ReviewPage(Handlers):
                 decision not in (APPROVE, REJECT, REQUEST_CHANGES)
                 or request.form_value("commit") != review.commit
             ):
-                raise InvalidRequest("the form is not about this commit: reload the page")
+                raise InvalidRequest(
+                    "the form is invalid or was loaded for a different commit: reload the page"
+                )
             if not await self._is_open(request, question):
-                raise InvalidState("this commit no longer waits for a review")
+                raise InvalidState("this review was already answered, or its task has moved on")
             drafts = _drafts(request, review.diff)
             comments = [Comment(*place, text) for place, text in drafts.items() if text]
             fields = {"decision": decision, "comment": _entered(request, "comment"), "comments": comments}
@@ -71,7 +77,7 @@ class ReviewPage(Handlers):
         handover: models.Handover = await self._actions.read(request, "handover", task)
         review = review_in(_decoded(handover.checkpoint))
         if review is None or questions.schema_for(review) != _decoded(question.answer_schema):
-            raise NotFound("this review no longer exists: the current ones are among the questions")
+            raise NotFound("this review no longer exists: open reviews are listed at /work")
         return question, review
 
     async def _is_open(self, request: PageRequest, question: models.Question) -> bool:
@@ -119,7 +125,10 @@ def path_for(question: models.Question) -> str | None:
 
 
 async def path_for_task(actions: PageActions, request: PageRequest, task: models.TaskView) -> str | None:
-    """Return the path of the review that waits for a landing, or for the work of a finished task."""
+    """Return the path of the page for `task`'s open code review, or None if there is none.
+
+    `task` is either a merge task, or a finished task whose branch is waiting to be merged.
+    """
     if task.queue.endswith(_LANDINGS):
         params = models.ListQuestions(task_id=task.task_id, open=True)
     elif task.state == "done":
@@ -138,7 +147,7 @@ async def path_for_task(actions: PageActions, request: PageRequest, task: models
 
 
 def _drafts(request: PageRequest, diff: Diff) -> dict[tuple[str, int], str]:
-    """Return the text in the form's field for each file and line."""
+    """Return the draft line comments in the submitted review form, keyed by (file path, line)."""
     return {place: _entered(request, name) for name in request.form if (place := _place(name, diff))}
 
 

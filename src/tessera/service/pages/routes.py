@@ -210,7 +210,11 @@ class Pages:
             return _error_page(request, error)
 
     async def _home(self, request: PageRequest) -> Response:
-        """Redirect the root URL to the swarm or the overview, or to the public board if signed out."""
+        """Redirect the root URL to the user's start page.
+
+        That is the coding agents' board (`/admin/swarm`) if there is a swarm, and otherwise the overview. A
+        signed-out visitor gets the public status board.
+        """
         self._actions.load_session(request)
         if request.session is None:
             return redirect("/board")

@@ -30,9 +30,10 @@ class Field(Struct, frozen=True):
     """A form field.
 
     `name` is the JSON property, or None if the field is the entire value. `widget` is text, long, integer,
-    number, decimal, date, instant, boolean, choice, choices, lines, group or json. `parts` are a group's
-    fields, or the one field that describes each line. Choices are JSON-encoded. `schema` describes the
-    values other than null.
+    number, decimal, date, instant, boolean, choice, choices, lines, group or json. A `group` is a nested
+    object, and `parts` holds its fields. `lines` is an array entered one item per line, and `parts` holds the
+    single field that describes an item. Choices are JSON-encoded. `schema` describes the values other than
+    null.
     """
 
     input: str
@@ -54,7 +55,7 @@ class Field(Struct, frozen=True):
 
     @property
     def prefilled(self) -> list[str]:
-        """The submitted values that stand for the default."""
+        """The field's default as form values: what the browser submits if the user changes nothing."""
         if self.default is None or self.widget == "group":
             return []
         if self.widget == "choices":
@@ -100,7 +101,11 @@ def fields_of(schema: str) -> list[Field] | None:
 
 
 def button_field(fields: list[Field] | None) -> Field | None:
-    """Return the field whose choices can be the form's buttons: a short choice, and the only required one."""
+    """Return the field whose options can be shown as the form's submit buttons, or None.
+
+    The field must be the form's only field or its only required field. It must be a yes/no or multiple-choice
+    field with a few short labels.
+    """
     candidates = [field for field in fields or () if field.required or len(fields or ()) == 1]
     if len(candidates) != 1 or (field := candidates[0]).widget not in ("boolean", "choice"):
         return None

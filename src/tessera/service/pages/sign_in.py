@@ -90,7 +90,11 @@ class SignIn:
         )
 
     async def _authenticate(self, request: PageRequest, secret: str) -> tuple[Caller, str | None, str]:
-        """Return the caller for an API key or a link, its name, and the hash that groups its sessions."""
+        """Authenticate `secret`, which is an API key or a sign-in link.
+
+        Returns the caller, the caller's display name, and a hash that is shared by all sessions of the same
+        API key.
+        """
         engine, token = self._actions.engine, secret.rpartition("#")[2]
         if not token.startswith(sign_in_links.PREFIX):
             caller = await self._actions.keys.caller(secret, request.address)

@@ -27,14 +27,15 @@ class SlowWorker(Struct, frozen=True):
 
     @property
     def factor(self) -> float:
-        """How many times as long the worker takes."""
+        """The ratio of this worker's median run time to that of the other workers."""
         return self.seconds / self.usual_seconds
 
 
 def slow_workers(queue: str, workers: Sequence[Series]) -> Iterator[SlowWorker]:
     """Yield each of a queue's workers whose median run time is at least twice that of the others.
 
-    A worker is not compared with those that fail far more often, because failing is often quick.
+    Workers that fail far more often than a given worker are left out of its comparison, because failed
+    attempts are often quick.
     """
     medians = {
         series.name: series.totals.run_p50
@@ -54,6 +55,9 @@ def slow_workers(queue: str, workers: Sequence[Series]) -> Iterator[SlowWorker]:
 
 
 def high_failure_rate(workers: Sequence[Series]) -> float:
-    """Return the failure rate from which a worker stands out: twice the median, between 10% and 50%."""
+    """Return the threshold at which a worker's failure rate is highlighted as high.
+
+    The threshold is twice the workers' median failure rate, clamped to between 10% and 50%.
+    """
     rates = [series.totals.failure_rate for series in workers if series.totals.failure_rate is not None]
     return min(max(_FACTOR * median(rates or [0]), _HIGH_RATE_MIN), _HIGH_RATE_MAX)

@@ -34,7 +34,7 @@ class Sorting:
 
     @property
     def order(self) -> str:
-        """The order in which to read statistics."""
+        """The `order` for the statistics query, such as "cost", which decides the rows that are fetched."""
         return FIGURES[self.column][1] if self.column in FIGURES else "attempts"
 
     def figure(self, series: Series | None) -> float | None:

@@ -22,7 +22,10 @@ class StepPages(Handlers):
     """Handlers for `/admin/tasks/{task_id}/steps`."""
 
     async def steps(self, request: PageRequest) -> Response:
-        """Show a page of steps on a timeline. `name` selects the steps of one folded row."""
+        """Show a page of a task's steps on a timeline.
+
+        The `name` query parameter selects only the steps that match a name pattern, such as `fetch page #`.
+        """
         check_query(request.fields, "name", "after")
         task_id, name = request.task_id(), request.fields.get("name")
         params = AskHistory(task_id, query_number(request.fields, "after") or 0)

@@ -1,4 +1,7 @@
-"""The swarm board, a card's page, and the actions that add, retry and cancel the user's tasks."""
+"""The board that tracks coding agents' tasks (`/admin/swarm`), with one card per task.
+
+This module also has each task's detail page, and the actions that add, retry and cancel tasks.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,10 @@ _DETAILS = Guarded(details.details, None)
 
 
 async def summary(actions: PageActions, request: PageRequest) -> Board | None:
-    """Return the counts of all swarms that the signed-in key can see, or None if they have no tasks."""
+    """Return the number of coding agent tasks in each stage, or None if there are no such tasks.
+
+    Only queues that the signed-in user can access are counted.
+    """
     board: Board = await actions.read(request, _BOARD, AskBoard(limit=0))
     return board if board.total else None
 
@@ -40,7 +46,7 @@ class SwarmPages(Handlers):
     """Handlers for `/admin/swarm`."""
 
     async def board(self, request: PageRequest) -> Response:
-        """Show the first cards of every stage, or a page of one stage's cards."""
+        """Show the board: the first task cards of every stage, or a page of one stage's cards."""
         fields = request.fields
         check_query(fields, "queue", "stage", "page", "added")
         if fields.get("stage") and fields["stage"] not in tuple(Stage):
@@ -57,7 +63,11 @@ class SwarmPages(Handlers):
         )
 
     async def card(self, request: PageRequest) -> Response:
-        """Show the user's task to which a task, a landing or a rework belongs."""
+        """Show the detail page of a task on the board.
+
+        The id in the URL may also belong to one of the task's follow-ups: a merge task, or a task that
+        revises the agent's branch.
+        """
         check_query(request.fields)
         found = await self._details(request)
         recent = await self._actions.read(request, RECENT, TaskRef(task_id=found.card.task_id))
@@ -88,7 +98,7 @@ class SwarmPages(Handlers):
         return redirect(path_of("admin", "swarm", queue=shown, added=task_id))
 
     async def retry(self, request: PageRequest) -> Response:
-        """Requeue the task or landing that has failed, unless it has been retried already."""
+        """Requeue a card's failed task or failed merge task, unless it has been retried already."""
         card = (await self._details(request)).card
         if card.can_retry:
             params = models.RequeueTasks(task_ids=[card.last_id])
@@ -98,7 +108,11 @@ class SwarmPages(Handlers):
         return self._return(request, card)
 
     async def cancel(self, request: PageRequest) -> Response:
-        """Cancel whatever continues a task now: the task itself, a rework or a landing."""
+        """Cancel a task on the board.
+
+        If the task has moved on to a follow-up, such as a revision or a merge task, that follow-up is
+        cancelled.
+        """
         card = (await self._details(request)).card
         if card.can_cancel:
             params = Cancel(task_id=card.last_id, reason="Cancelled on the swarm board")
@@ -111,7 +125,7 @@ class SwarmPages(Handlers):
         return await self._actions.read(request, _DETAILS, TaskRef(task_id=request.task_id()))
 
     def _return(self, request: PageRequest, card: cards.Card) -> Response:
-        """Redirect to the board if the form came from there, and otherwise to the card."""
+        """Redirect to the board if the form came from there, and otherwise to the task's page."""
         self._attention.invalidate(request)
         boards = [
             path_of("admin", "swarm", queue=queue, stage=stage)

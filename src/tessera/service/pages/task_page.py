@@ -1,4 +1,4 @@
-"""A task's page: its outcome, brief, timeline, related tasks, transcript and notes."""
+"""A task's page: its outcome, input, timeline, related tasks, transcript and notes."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class TaskPage(Handlers):
         )
 
     async def _relatives(self, request: PageRequest, ref: TaskRef) -> dict[str, Any]:
-        """Return the template's variables for the task's workflow and its nearest relatives."""
+        """Return the template variables for the task's workflow, dependencies, subtasks and dependents."""
         flow: Workflow = await self._actions.read(request, WORKFLOW, ref)
         start, head = flow.start, head_of(flow)
         relatives = {

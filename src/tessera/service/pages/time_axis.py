@@ -23,13 +23,18 @@ _LAST_TICK: Final = 88
 class TimeAxis:
     """A mapping from times in microseconds to percentages of the timeline's width.
 
+    Long idle gaps are drawn compressed, so that short steps stay visible.
+
     Attributes:
-        breaks: The left edge and the width of each shortened period.
+        breaks: The left edge and the width of each compressed gap.
         ticks: The position of each tick, and the time since the start.
     """
 
     def __init__(self, busy: Iterable[tuple[int, int]]) -> None:
-        """Create an axis for the periods in which something happens. A period may be a single instant."""
+        """Create an axis that spans `busy`, the (start, end) times that must be drawn to scale.
+
+        Long gaps between those periods are compressed. A period may be a single instant.
+        """
         ordered = sorted(busy)
         start = end = ordered[0][0]
         gaps = []
@@ -49,7 +54,7 @@ class TimeAxis:
         self.ticks = self._ticks(shortened, places[-1] / SECOND_US)
 
     def place(self, time: int) -> float:
-        """Return the position of a time."""
+        """Return the position of a time, as a percentage of the timeline's width."""
         index = min(max(1, bisect_right(self._times, time)), len(self._times) - 1)
         begin, end = self._times[index - 1 : index + 1]
         left, right = self._places[index - 1 : index + 1]
@@ -69,7 +74,11 @@ class TimeAxis:
 
 
 def _shortened(gaps: Sequence[tuple[int, int]], total: int) -> tuple[set[tuple[int, int]], int]:
-    """Return the most gaps of which each is longer than all remaining time, and the remaining time."""
+    """Choose the idle gaps to compress. Return them, and the part of `total` left to draw to scale.
+
+    As many gaps as possible are chosen, longest first. Each chosen gap must be longer than a second, and
+    longer than all the time that is left to draw to scale.
+    """
     longest = sorted(gaps, key=lambda gap: gap[0] - gap[1])[:_BREAKS_MAX]
     count, rest, remaining = 0, total, total
     for number, (begin, end) in enumerate(longest, 1):

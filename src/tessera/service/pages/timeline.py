@@ -64,7 +64,10 @@ _LEGEND: Final = {
 
 
 class Bar(NamedTuple):
-    """A period in a row. A wait is drawn thin, and the axis may shorten it."""
+    """One bar on a timeline, from `start` to `end`.
+
+    A bar with `is_wait` shows time spent waiting. It is drawn thin, and may be compressed if it is long.
+    """
 
     start: int
     end: int
@@ -100,12 +103,15 @@ class Timeline:
 
     @property
     def legend(self) -> list[tuple[str, bool, str]]:
-        """The state, the wait flag and the meaning of each kind of bar that is drawn."""
+        """The legend's entries: `(state, is_wait, description)` for each kind of `Bar` that is drawn."""
         drawn = {(bar.state, bar.is_wait) for row in self.rows for bar in row.bars}
         return [(*kind, meaning) for kind, meaning in _LEGEND.items() if kind in drawn]
 
     def paths(self, row: Row) -> list[tuple[str, bool, str]]:
-        """Return the state, the wait flag and an SVG path for each color in a row. Failures are on top."""
+        """Return `(state, is_wait, SVG path)` for each kind of `Bar` in `row`, in drawing order.
+
+        Failures are drawn last, so that they appear on top.
+        """
         shapes: dict[tuple[str, bool], list[list[float]]] = defaultdict(list)
         for bar in sorted(row.bars):
             left = min(self.axis.place(bar.start), 100 - _WIDTH_MIN)
@@ -158,7 +164,10 @@ def of_task(task_id: str, history: History, errors: Mapping[int, str]) -> Timeli
 
 
 def of_nodes(nodes: Sequence[Node], details: Details, path: str, now: int) -> Timeline:
-    """Return a workflow's timeline. A fold has a mark for the end of each task."""
+    """Return a workflow's timeline, with one row per node.
+
+    A node can be a collapsed group of similar tasks. Its row then has a tick where each task ended.
+    """
     rows = []
     for node in nodes:
         if not node.is_fold:
@@ -175,7 +184,10 @@ def of_nodes(nodes: Sequence[Node], details: Details, path: str, now: int) -> Ti
 
 
 def member_row(member: Member, details: Details, now: int, depth: int = 0) -> Row:
-    """Return one row with all of a task's attempts and waits. Its time counts from the first attempt."""
+    """Return one timeline row with all of a task's attempts and waits.
+
+    The duration shown is measured from the start of the task's first attempt.
+    """
     phases, (_, end) = details.phases[member.serial], period([member], now)
     start = next((phase.start for phase in phases if phase.kind in ("attempt", "unknown")), None)
     bars = [_bar(phase) for phase in phases]
@@ -209,17 +221,23 @@ def step_row(task_id: str, step: StepOutline, depth: int = 0) -> Row:
 
 
 def step_pattern(step: StepOutline) -> str:
-    """Return a step's name without its numbers. Steps with the same pattern share a row."""
+    """Return a step's name with its numbers replaced by `#`, for grouping similar steps in one row."""
     return _NUMBER.sub("#", step.name)
 
 
 def fold_path(path: str, node: Node) -> str:
-    """Return the address of the list of a fold's tasks, given the workflow page's path."""
+    """Return the URL that lists the tasks in `node`, a collapsed group of similar tasks.
+
+    `path` is the URL path of the workflow page.
+    """
     return path + path_of(fold=node.first.task_id).removeprefix("/")
 
 
 def period(members: Sequence[Member], now: int) -> tuple[int, int]:
-    """Return when the first task was created, and when the last one ended or else `now`."""
+    """Return the time span of `members`, from the first task's creation to the last task's end.
+
+    If any task is unfinished, the span ends at `now`.
+    """
     end = max(member.updated_at if member.state in FINISHED else now for member in members)
     return min(member.first_created_at for member in members), end
 
@@ -249,7 +267,11 @@ def _step_bar(step: StepOutline) -> Bar:
 
 
 def _step_rows(task_id: str, steps: Sequence[StepOutline]) -> list[Row]:
-    """Return a row for each step. If there are many, return one for each name and for the last failures."""
+    """Return a timeline row for each step.
+
+    If there are many steps, similarly named steps share a row. The last few failed steps of each group also
+    get their own rows.
+    """
     if len(steps) <= STEP_ROWS_MAX:
         return [step_row(task_id, step, 1) for step in steps]
     groups: dict[str, list[StepOutline]] = defaultdict(list)

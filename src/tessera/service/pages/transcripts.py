@@ -32,7 +32,10 @@ class Transcripts(Handlers):
 
 
 def by_attempt(entries: Iterable[models.TranscriptEntry]) -> list[tuple[int, list[Block]]]:
-    """Return each attempt's number and blocks. The entries of a streamed text become one block."""
+    """Group transcript entries by attempt, and return each attempt's number and display blocks.
+
+    Consecutive entries of one streamed text are joined into one block.
+    """
     attempts = []
     for attempt, group in groupby(entries, lambda entry: entry.attempt):
         blocks: list[Block] = []

@@ -11,7 +11,7 @@ _FAILED_TASK: Final = re.compile(r"TaskFailed: task \S+ is dead: ")
 
 
 def state_name(state: str) -> str:
-    """Return the word for a task's state or a swarm's stage."""
+    """Return the web UI's label for a task's state or board stage, such as "failed" for `dead`."""
     return _STATE_NAMES.get(state, state.replace("-", " "))
 
 
@@ -32,5 +32,5 @@ def readable_title(title: str) -> str:
 
 
 def readable_error(error: str) -> str:
-    """Remove the task ids from the error of a parent that repeats its child's error."""
+    """Remove each "TaskFailed: task ID is dead: " prefix from `error`, leaving the subtask's message."""
     return _FAILED_TASK.sub("", error)

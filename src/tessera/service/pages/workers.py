@@ -20,7 +20,10 @@ WORKERS_COMPARED_MAX: Final = 1_000  # per queue
 
 
 class WorkerRow(Struct, frozen=True):
-    """A worker's statistics, its present leases, and the queues on which it is slow, busiest first."""
+    """One row of the workers table: a worker's statistics and current leases.
+
+    `slow` lists the queues on which the worker is unusually slow, starting with the busiest queue.
+    """
 
     name: str
     series: Series | None
@@ -73,7 +76,10 @@ class WorkersPage(Handlers):
         )
 
     async def _slow(self, request: PageRequest, period: Period) -> tuple[dict[str, list[SlowWorker]], int]:
-        """Return the slow workers of the busiest queues by name, and the number of queues left out."""
+        """Find unusually slow workers, checking only the busiest queues.
+
+        Returns the findings keyed by worker name, and the number of queues that were not checked.
+        """
         queues = await read_table(
             self._actions, request, period, by="queue", limit=QUEUES_COMPARED_MAX, totals_only="true"
         )

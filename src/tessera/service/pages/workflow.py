@@ -1,4 +1,7 @@
-"""The workflow view at `/admin/tasks/{task_id}/workflow`, and the paged lists that its folds open."""
+"""The workflow view at `/admin/tasks/{task_id}/workflow`: a graph and timeline of related tasks.
+
+Similar tasks are collapsed into a group, called a fold. Each fold links to a paged list of its tasks.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,11 @@ class WorkflowPage(Handlers):
     """The handlers for a workflow's graph, timeline and lists, and for retrying its failures."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show the workflow of a task. `fold`, `under` and `state` select a list of its tasks."""
+        """Show the workflow that a task belongs to, as a graph and a timeline.
+
+        Query parameters show a list of tasks instead: `fold` lists a collapsed group, `under` lists a task's
+        children, and `state` filters by state.
+        """
         check_query(request.fields, "fold", "under", "state", "page", "did")
         flow: Workflow = await self._actions.read(request, WORKFLOW, TaskRef(task_id=request.task_id()))
         nodes = await self._actions.engine.compute(partial(fold, flow.members))
@@ -45,7 +52,7 @@ class WorkflowPage(Handlers):
         return await show(request, flow, nodes, shared)
 
     async def retry(self, request: PageRequest) -> Response:
-        """Requeue the form's tasks, together with the tasks that failed for lack of their results."""
+        """Requeue the tasks selected in the form, and the downstream tasks that failed because of them."""
         fields: dict[str, Any] = {"task_ids": request.form.get("task", []), "downstream": True}
         params = models.convert(fields, models.RequeueTasks)
         result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
@@ -136,7 +143,10 @@ class WorkflowPage(Handlers):
 
 
 def head_of(flow: Workflow) -> Member:
-    """Return the task that a workflow is named after: its largest parent, or else its last task."""
+    """Return the task that a workflow is named after: the top-level task with the most children.
+
+    If several are tied, the last task wins.
+    """
     roots = [member for member in flow.members if member.parent is None]
     return max(reversed(roots), key=lambda member: len(member.children))
 

@@ -23,7 +23,10 @@ _MARGIN: Final = 6
 
 
 class Box(Struct, eq=False):
-    """The place of a node. A box without a node keeps a lane free for an edge that skips a layer."""
+    """The position and size of a node in the graph.
+
+    A box without a node reserves space for an edge that skips a layer.
+    """
 
     node: Node | None
     width: int = 0
@@ -34,7 +37,10 @@ class Box(Struct, eq=False):
 
 
 class Graph(Struct, frozen=True):
-    """A drawing. Each edge is an SVG path, with a flag that is true for a dependency."""
+    """The laid-out graph of a workflow, ready to draw.
+
+    Each edge is an SVG path with a flag: True for a dependency, and False for a link from parent to child.
+    """
 
     boxes: list[Box]
     edges: list[tuple[str, bool]]
