@@ -147,7 +147,8 @@ def test_count_requires_complete_coverage(message: MessageCli) -> None:
     rejected = message("sent", "h.alice", "--count", "--json", code=1)
     assert (rejected.stdout, rejected.stderr) == (
         "",
-        "error: incomplete_coverage: cannot count sent messages: this agent has no ledger\n",
+        "error: incomplete_coverage: cannot count sent messages: this agent has no ledger"
+        " (record of sent messages)\n",
     )
     assert message("sent", "h.alice").stdout == "# 0 sent message(s) for h.alice (unavailable)\n"
     message("send", "h.bob", "--as", "h.alice", "-m", "x")
@@ -163,7 +164,7 @@ def test_count_requires_complete_coverage(message: MessageCli) -> None:
 
     (sent / "pending" / f"{hashlib.sha256(record).hexdigest()}.json").write_bytes(record)
     rejected = message("sent", "h.alice", "--count", code=1)
-    assert rejected.stderr.endswith("sent-message coverage is partial (1 pending)\n")
+    assert "while a send is running or interrupted (1 pending)" in rejected.stderr
     assert "; 1 pending)\n" in message("sent", "h.alice").stdout
 
 

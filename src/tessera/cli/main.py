@@ -23,26 +23,26 @@ COMMANDS: Final[Headings] = {
         "status": ("monitoring.status", "Show what needs attention and what is running."),
         "top": ("monitoring.top", "Watch workers, queues and failures live."),
         "logs": ("tasks.logs", "Show a task's attempts, errors and result."),
-        "steps": ("tasks.steps", "Show a task's steps, with their duration and cost."),
+        "steps": ("tasks.steps", "Show the time and cost of each step in a Python task."),
         "failures": ("tasks.search", "Show why tasks failed, grouped by error."),
         "costs": ("monitoring.commands", "Show LLM costs by queue, model and day."),
         "workers": ("monitoring.commands", "Show busy and unresponsive workers."),
-        "stats": ("monitoring.statistics", "Show speed and failures by worker, queue or time."),
+        "stats": ("monitoring.statistics", "Show run times and failure rates by worker, queue or time."),
         "counts": ("monitoring.commands", "Count each queue's tasks by state."),
-        "health": ("monitoring.commands", "Check the database and show overdue work."),
+        "health": ("monitoring.commands", "Check the database and show the state of each queue."),
         "events": ("monitoring.commands", "Read or follow the event log."),
         "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
     "Tasks": {
         "enqueue": ("tasks.commands", "Add a task, given its type and its input."),
-        "enqueue-batch": ("tasks.batches", "Add tasks from JSON, CSV or a plan."),
+        "enqueue-batch": ("tasks.batches", "Add many tasks from a JSON, CSV or Markdown file."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
-        "requeue": ("tasks.commands", "Retry a task as a new task and print the new id."),
-        "cancel": ("tasks.commands", "Cancel a task and its unfinished descendants."),
+        "requeue": ("tasks.commands", "Like `retry`, but for one task; prints the new task's id."),
+        "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
         "results": ("tasks.results", "List or export the results of a queue."),
-        "questions": ("handover.commands", "Ask, list and answer questions about tasks."),
+        "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
         "notes": ("handover.commands", "Add and read notes on tasks and queues."),
     },
     "Queues": {
@@ -54,40 +54,43 @@ COMMANDS: Final[Headings] = {
         "instructions": ("handover.commands", "Set instructions for the workers of a queue."),
     },
     "Coding agents": {
-        "demo": ("workers.demo", "Watch scripted agents work on a scratch repository."),
+        "demo": ("workers.demo", "Watch simulated agents work on a sample repository."),
         "init": ("workers.init", "Create `swarm.toml` to configure this repository's agents."),
-        "plan": ("workers.plan", "Have an agent study the repository and write a plan."),
+        "plan": ("workers.plan", "Have an agent break a goal down into a list of tasks."),
         "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
         "down": ("workers.swarm", "Stop this repository's agents."),
-        "open": ("workers.swarm", "Attach to a live session or open a task's conversation."),
-        "review": ("review.commands", "Approve, reject or request changes to agents' branches."),
-        "signing-key": ("maintenance.provenance", "Print the public key that signs this machine's landings."),
-        "land": ("workers.land", "Merge the agents' finished branches, one at a time."),
+        "open": ("workers.swarm", "Open an agent's terminal or its conversation about a task."),
+        "review": ("review.commands", "Review agents' branches: approve, reject or request changes."),
+        "signing-key": (
+            "maintenance.provenance",
+            "Print the public key that verifies this machine's merges.",
+        ),
+        "land": ("workers.land", "Test and merge agents' finished branches (a merge queue)."),
     },
     "Workers": {
-        "work": ("workers.work", "Run an app, command or agent on each task."),
-        "claim": ("leases.commands", "Lease the next task from one or more queues."),
-        "heartbeat": ("leases.commands", "Extend a lease and report progress."),
-        "heartbeat-batch": ("tasks.batches", "Extend many leases."),
-        "read-lease": ("leases.commands", "Read a leased task's input in pages."),
+        "work": ("workers.work", "Start a worker: run a command for each task."),
+        "claim": ("leases.commands", "Take the next task and lease (reserve) it for a while."),
+        "heartbeat": ("leases.commands", "Extend a task's lease and report progress."),
+        "heartbeat-batch": ("tasks.batches", "Extend the leases of many tasks."),
+        "read-lease": ("leases.commands", "Read a claimed task's input in chunks, if it is large."),
         "submit": ("leases.commands", "Submit a task's result."),
         "submit-batch": ("tasks.batches", "Submit the results of many tasks."),
-        "split": ("leases.commands", "Split a task into child tasks and wait for them."),
-        "fan-out": ("leases.commands", "Split a task into as many as 10,000 child tasks."),
-        "park": ("leases.commands", "Suspend a task until it receives input."),
-        "resume": ("leases.commands", "Give a parked task the input that it is waiting for."),
+        "split": ("leases.commands", "Split a task into up to 100 child tasks and wait for them."),
+        "fan-out": ("leases.commands", "Like `split`, but for up to 10,000 child tasks."),
+        "park": ("leases.commands", "Suspend a task until someone answers its question."),
+        "resume": ("leases.commands", "Answer a parked task's question so that it continues."),
         "release": ("leases.commands", "Return a task to its queue without counting a failure."),
         "jobs": ("leases.jobs", "Record and list a task's LLM calls and their costs."),
-        "guide": ("leases.guide", "Print a one-page guide for workers."),
+        "guide": ("leases.guide", "Print a one-page guide to working on tasks, for agents."),
     },
     "Documents and files": {
         "records": ("data.records", "Store versioned JSON documents by key."),
-        "feeds": ("data.feeds", "Publish documents to feeds and follow them."),
+        "feeds": ("data.feeds", "Append JSON documents to named streams and follow them."),
         "blobs": ("data.blobs", "Store and fetch files by their hash."),
-        "buckets": ("data.objects", "Create and list buckets for objects."),
+        "buckets": ("data.objects", "Create and list the buckets that `objects` stores files in."),
         "objects": ("data.objects", "Store versioned files in buckets."),
-        "nouns": ("data.nouns", "Run a full-text search of stored documents and files."),
-        "reflex": ("data.reflex", "Save and look up reusable procedures for agents."),
+        "nouns": ("data.nouns", 'Search the text of records and objects (together: "nouns").'),
+        "reflex": ("data.reflex", 'Save and look up "reflexes": what to do in a known situation.'),
     },
     "Server and access": {
         "serve": ("service.serve", "Start the HTTP API and the web UI."),
@@ -95,24 +98,27 @@ COMMANDS: Final[Headings] = {
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Let an agent claim and submit tasks over MCP."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "approvals": ("access.keys", "Approve an API key for tasks that publish or deploy."),
+        "approvals": ("access.keys", "Authorize issuing an API key that may publish or deploy."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
-        "verify": ("maintenance.commands", "Check the stored data, or the provenance of commits."),
+        "verify": ("maintenance.commands", "Check the store's integrity, or who produced a commit."),
         "backup": ("maintenance.commands", "Back up the store while it is in use."),
         "restore": ("maintenance.commands", "Restore a store from a backup."),
         "export": ("maintenance.export_store", "Export the store or some of its queues as JSON Lines."),
         "import": ("maintenance.export_store", "Import a file written by `export`."),
-        "migrate-store": ("maintenance.migrate_store", "Move a store between SQLite, PostgreSQL and D1."),
-        "retention": ("maintenance.retention", "Set retention periods and delete old data."),
-        "reap": ("monitoring.commands", "Expire leases and process other overdue work now."),
-        "new-epoch": ("maintenance.commands", "Invalidate all leases, for example after pg_restore."),
+        "migrate-store": (
+            "maintenance.migrate_store",
+            "Move a store between SQLite, PostgreSQL and Cloudflare D1.",
+        ),
+        "retention": ("maintenance.retention", "Set how long data is kept, and delete old data."),
+        "reap": ("monitoring.commands", "Process expired leases, due retries and timeouts now."),
+        "new-epoch": ("maintenance.commands", "Invalidate all leases after a restore with another tool."),
     },
     "Agent coordination": {
         "message": ("message.commands", "Send, read and verify messages between agents."),
-        "wake": ("wake", "Send prompts to running agents and track their delivery."),
-        "lite": ("lite", "Manage multi-tenant queues whose claims can be audited."),
+        "wake": ("wake", "Wake idle agents with a prompt, and track its delivery."),
+        "lite": ("lite", 'Manage "lite" queues, where anyone can audit who got each task.'),
     },
 }
 # The commands that `tessera --help` lists, as they are typically called.
@@ -120,7 +126,7 @@ FRONT_PAGE: Final = (
     "status",
     "queues define|list|...",
     "enqueue QUEUE KIND JSON",
-    "work QUEUE --worker W -- CMD",
+    "work QUEUE --worker NAME CMD",
     "search [WORD]...",
     "logs TASK",
     "failures",
@@ -136,8 +142,8 @@ SYNONYMS: Final = {
     "stop": "down", "tail": "logs", "ui": "serve", "usage": "costs", "watch": "top", "login": "sign-in",
 }  # fmt: skip
 REFERENCE: Final = """\
-The store is ./tessera.db unless --store or TESSERA_STORE names another. A task id may be shortened to a
-unique prefix.
+All data is kept in the store, which is ./tessera.db unless you set --store or TESSERA_STORE. You can
+shorten a task id to any unique prefix.
 
 Exit codes: 0 on success; 1 on failure, with "error: CODE: DETAIL" on stderr; 2 on incorrect usage."""
 
@@ -153,7 +159,7 @@ class CommandError(click.ClickException):
 
 
 class Commands(Table):
-    """The top-level group."""
+    """The click group behind the `tessera` command, with its short help page and error handling."""
 
     def main(self, *args: Any, **options: Any) -> Any:
         """Run a command, or respond to a shell's completion request."""
@@ -234,9 +240,9 @@ class Commands(Table):
     headings=COMMANDS,
     context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
     epilog="\b\nAll commands: tessera help --all    Details and examples: tessera help COMMAND\n"
-    "Coding agents: try tessera demo. In your repository: tessera init, tessera up",
+    "Try coding agents: tessera demo     Run your own: tessera init && tessera up",
 )
-@click.option("--store", metavar="URL", help="A file, database or service. Default: ./tessera.db.")
+@click.option("--store", metavar="URL", help="Tessera's file, database or server. Default: ./tessera.db.")
 @click.version_option(VERSION, prog_name="tessera")
 def main(store: str | None) -> None:
     """A task queue for agent swarms."""

@@ -14,7 +14,7 @@ from tessera.core.disk_sync import fsync
 
 @contextmanager
 def atomic_write(path: Path, *, mode: int = 0o600, sync: bool = True) -> Iterator[BinaryIO]:
-    """Open a temporary file that replaces `path` when the block ends without an error.
+    """Open a temporary file that replaces `path` when the `with` block ends without an error.
 
     Args:
         path: The file to write. An existing file keeps its permissions.

@@ -17,7 +17,7 @@ def result_or_error(function: Callable[..., Any], *args: Any) -> Any:
 
 
 def with_problems(outcomes: Sequence[Any]) -> list[Any]:
-    """Return the outcomes, with each `TesseraError` replaced by its problem document."""
+    """Return `outcomes` with each `TesseraError` replaced by its JSON form (an RFC 9457 problem)."""
     return [item.problem() if isinstance(item, TesseraError) else item for item in outcomes]
 
 

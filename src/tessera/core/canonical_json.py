@@ -124,7 +124,7 @@ def _canonical(raw: Raw | bytes, where: str, bytes_max: int, is_new_stack: bool 
 
 
 def _too_long(where: str, bytes_max: int) -> InvalidRequest:
-    return InvalidRequest(f"{where}: more than {bytes_max} bytes of canonical JSON")
+    return InvalidRequest(f"{where}: more than {bytes_max} bytes of canonical JSON, which is too large")
 
 
 def strict_json(value: object, where: str = "") -> bytes:
@@ -183,7 +183,11 @@ def ordered_json(value: object) -> bytes:
 
 
 def request_json(operation: str, fields: object) -> bytes:
-    """Encode an operation's request. A question's schema keeps its order, which its form follows."""
+    """Encode the request `fields` of an operation as JSON.
+
+    Keys are normally sorted. For `ask` and `park` they keep their order, because the web UI builds an answer
+    form from the request's JSON Schema and shows the fields in that order.
+    """
     return ordered_json(fields) if operation in ("ask", "park") else strict_json(fields)
 
 

@@ -1,7 +1,8 @@
 """Run a child process in its own process group, which never outlives the current process.
 
-Signals go to a process group by id, and the id can be reused once the group's leader is reaped. So the steps
-always happen in this order: wait without reaping, signal the group, stop the watchdog, reap.
+Signals are sent to a process group by its id, which the system can reuse once the group's leader is reaped.
+To avoid signalling an unrelated group, cleanup always happens in this order: wait without reaping, signal the
+group, stop the watchdog process, reap.
 """
 
 from __future__ import annotations
@@ -116,7 +117,10 @@ class ChildProcess:
         return self.reap()
 
     async def stop_async(self, grace_seconds: float) -> int:
-        """Terminate and reap the process without blocking the loop. Cancellation ends the grace period."""
+        """Send SIGTERM to the group, wait up to `grace_seconds` without blocking, and `reap` the process.
+
+        If this coroutine is cancelled while it waits, the group is killed immediately.
+        """
         with self:
             self.signal(signal.SIGTERM)
             await self.wait_async(grace_seconds)
@@ -138,7 +142,10 @@ class ChildProcess:
         return reader, asyncio.StreamWriter(self._writing, protocol, None, loop)
 
     def close_streams(self) -> None:
-        """Close the pipes behind `streams`, discarding unsent data. Call this in the loop's thread."""
+        """Close the pipes that `streams()` opened, discarding unsent data.
+
+        Call this in the event loop's thread.
+        """
         if self._reading is not None:
             self._reading.close()
         if self._writing is not None and (

@@ -1,4 +1,7 @@
-"""Split CSV into rows as spreadsheets save it, with any common separator and with title rows."""
+"""Helpers for reading CSV files that were saved by a spreadsheet.
+
+Such a file may use any common separator, and may have title rows above its header.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +33,11 @@ def read_rows(lines: Iterable[str], separator: str, *, strict: bool = True) -> I
 
 
 def first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
-    """Return the first non-empty row. Try each separator, and use the one that gives the most cells.
+    """Guess the header row of a CSV file, and return `(separator, row number, cells)`.
 
-    Skip a `sep=` line and any titles. A row counts as a title if it has one cell and the next row is empty.
+    `beginning` is the file's first lines. The header is the first non-empty row, ignoring a `sep=` line and
+    title rows. A title row has one cell and is followed by an empty row. The separator is the one that splits
+    the header into the most cells.
     """
     rows = [
         (separator, number, cells)

@@ -108,8 +108,8 @@ def _unknown_field(model: type[Struct], name: str, path: str, elsewhere: Collect
 
     The message suggests a similar name or lists the valid fields.
 
-    `name` and `path` come from msgspec's error text, so an unusual field name can garble them. If `path` does
-    not exist in the model, assume that this happened and report neither.
+    `name` and `path` are parsed from msgspec's error text, and an unusual field name can make that parse go
+    wrong. If `path` does not exist in `model`, the parse is assumed to be wrong, and neither is reported.
     """
     if not _structs_at(model, path):
         path = name = ""
@@ -126,7 +126,10 @@ def _unknown_field(model: type[Struct], name: str, path: str, elsewhere: Collect
 
 
 def nearest(name: str, names: list[str]) -> str | None:
-    """Return the entry of `names` most similar to `name`, ignoring case, `_` and `-`, or None."""
+    """Return the entry of `names` that is most similar to `name`, or None if no entry is close.
+
+    Case, `_` and `-` are ignored.
+    """
     from rapidfuzz import process  # imported lazily: only needed after an error
     from rapidfuzz.distance import JaroWinkler
 

@@ -114,8 +114,9 @@ class Forbidden(TesseraError):
 class ScopeDenied(TesseraError):
     """The API key lacks the required effect class or scope, or does not hold the lease.
 
-    Retrying will not help. Use a key with the required permission. To act on a lease, use the key that
-    claimed the task.
+    An effect class is the kind of side effects that a task may have, such as `write-repo`. A scope is an
+    extra permission, such as `admin`. Retrying will not help. Use a key with the required permission. To act
+    on a lease, use the key that claimed the task.
     """
 
     code, status, title, definite = "scope_denied", 403, "Scope denied", True
@@ -225,7 +226,7 @@ class Unavailable(TesseraError):
 
 
 class TaskFailed(Exception):
-    """A task whose output was requested has none.
+    """Raised when you ask for the output of a task that failed, was cancelled or lost its output.
 
     This is not a `TesseraError`, because the request itself succeeded.
 

@@ -18,12 +18,12 @@ _DESCRIPTION: Final = (  # must not contain a colon, so that it is valid YAML wi
 
 @cache
 def text() -> str:
-    """Return the guide as Markdown."""
+    """Return the one-page guide for workers and agents, as Markdown."""
     return Path(__file__).with_name("guide.md").read_text(encoding="utf-8")
 
 
 def skill(name: str) -> str:
-    """Return the guide as an agent skill with the given name.
+    """Return the worker guide as the text of a SKILL.md file for a skill called `name`.
 
     Agent programs read the front matter at startup and load the rest on demand.
     """

@@ -1,14 +1,14 @@
 """Instructions for installing optional dependencies, for use in error messages.
 
-They name the dependency and not Tessera's extra. Tessera is not on PyPI, so installing it by name could
-fetch an unrelated package.
+The instructions name each dependency directly, instead of an extra such as `tessera[otel]`. Tessera is not on
+PyPI, so installing it by name could fetch an unrelated package.
 """
 
 from typing import Final
 
 
 def how_to_install(*requirements: str) -> str:
-    """Return how to add packages to an installation that was made with pip or with `uv tool`."""
+    """Return a phrase that tells the user how to install `requirements` with pip or `uv tool`."""
     quoted = [f"'{requirement}'" for requirement in requirements]
     options = " ".join(f"--with {requirement}" for requirement in quoted)
     return f"run `pip install {' '.join(quoted)}`, or repeat your `uv tool install` command with `{options}`"

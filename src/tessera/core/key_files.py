@@ -12,7 +12,10 @@ _in_use: Final[list[str]] = []
 
 @contextmanager
 def using(path: str) -> Iterator[None]:
-    """Make `in_use` return a file during the block, in all threads."""
+    """Register `path` as an API key file for the duration of the `with` block.
+
+    Sandboxes hide the registered files from agents. The registration is visible to all threads.
+    """
     _in_use.append(path)
     try:
         yield
@@ -21,5 +24,5 @@ def using(path: str) -> Iterator[None]:
 
 
 def in_use() -> list[str]:
-    """Return the key files that the command line and the environment name."""
+    """Return the paths of the API key files in use, from `--key-file` and TESSERA_KEY_FILE."""
     return [path for path in (*_in_use, os.environ.get("TESSERA_KEY_FILE")) if path]

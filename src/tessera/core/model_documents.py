@@ -1,4 +1,4 @@
-"""Encode requests whose briefs or outputs contain dataclasses, models and dates."""
+"""Encode requests in which a task's input or output contains dataclasses, Pydantic models or dates."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ _SCALAR_MODULES: Final = frozenset({"datetime", "decimal", "enum", "uuid"})
 
 
 def encode_with_models(fields: Any) -> bytes:
-    """Encode a request like `strict_json`, but convert the typed values that it would reject.
+    """Encode a request as JSON, converting typed values such as dataclasses to plain JSON.
 
-    These are dataclasses, msgspec structs, Pydantic models, dates, times, UUIDs, decimals and enums. Outside
-    a model, sets, bytes and keys that are not strings are still rejected: they would come back changed.
+    Dataclasses, msgspec structs, Pydantic models, dates, times, UUIDs, decimals and enums are converted.
+    Sets, bytes and non-string keys are allowed only inside a dataclass, struct or model. Elsewhere they are
+    rejected, because they would be read back as a different type.
 
     Raises:
         InvalidRequest: A value cannot be stored as JSON.

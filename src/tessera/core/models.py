@@ -57,7 +57,7 @@ _STRIPPED_CHARACTERS = str.maketrans("", "", "\0\ufdd0")
 
 
 class Model(Struct, frozen=True, forbid_unknown_fields=True, gc=False):
-    """The base class of all models. Decoding rejects unknown fields."""
+    """The base class of all request and response structs. Decoding rejects unknown fields."""
 
 
 class Answer(Model, frozen=True, forbid_unknown_fields=False):

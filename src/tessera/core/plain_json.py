@@ -71,7 +71,7 @@ def plain_json(value: object, *, aliases: bool = True) -> Any:
 
 
 def is_pydantic(kind: object) -> bool:
-    """Return True if Pydantic is imported and a class defines how Pydantic validates it."""
+    """Return True if Pydantic has been imported and `kind` is a class with Pydantic validation."""
     return "pydantic" in sys.modules and (
         hasattr(kind, "__pydantic_validator__") or hasattr(kind, "__get_pydantic_core_schema__")
     )
@@ -165,7 +165,7 @@ def _object(items: Iterable[tuple[object, object]], aliases: bool) -> dict[str, 
             raise InvalidValue(f"{type(key).__name__} cannot be the key of a JSON object")
         try:
             if name in members:
-                raise InvalidValue("two keys have the same text")
+                raise InvalidValue('two dict keys become the same JSON key, as 1 and "1" would')
             members[name] = _plain(item, aliases)
         except InvalidValue as error:
             raise error.inside(name) from None
@@ -196,10 +196,15 @@ def _pydantic(value: Any, aliases: bool) -> Any:
 
 
 def _reject_masked_secrets(value: Any, text: str) -> None:
-    """Raise `InvalidValue` if a value contains a secret that is missing from its serialized text."""
+    """Raise `InvalidValue` if serializing `value` masked a secret, such as a Pydantic `SecretStr`.
+
+    `text` is the serialized form. Pydantic writes asterisks in place of a secret, so the task would silently
+    receive the wrong value.
+    """
     if hasattr(value, "get_secret_value") and repr(value.get_secret_value()) not in text:
         raise InvalidValue(
-            f"a {type(value).__name__} would be stored as asterisks. Read secrets inside the task instead"
+            f"a {type(value).__name__} is masked when serialized, so it would be stored as asterisks. "
+            "Read secrets inside the task instead"
         )
     members = value if isinstance(value, Mapping) else fields_of(value)
     if members is None and isinstance(value, list | tuple | set | frozenset):

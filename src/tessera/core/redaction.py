@@ -47,7 +47,10 @@ class Redactor:
         self.add(secrets)
 
     def add(self, secrets: Iterable[str]) -> None:
-        """Also redact these values, their lines, and their encodings in JSON and URLs."""
+        """Add values to redact.
+
+        Each line of a value is matched separately, also in its JSON-escaped and URL-encoded forms.
+        """
         lines = {line.strip() for secret in secrets for line in secret.splitlines()}
         self._secrets |= {
             form
@@ -57,7 +60,7 @@ class Redactor:
         }
 
     def redact(self, text: str) -> str:
-        """Return a text without secrets."""
+        """Return `text` with each secret replaced by `[redacted]`."""
         return excerpt(text, self.spans(text), 0, len(text))
 
     def spans(self, text: str) -> list[Span]:
@@ -74,7 +77,11 @@ class Redactor:
 
 
 def excerpt(text: str, spans: Sequence[Span], start: int, end: int) -> str:
-    """Return `text[start:end]` with a mark in place of each span, even one that is only partly included."""
+    """Return `text[start:end]` with each secret replaced by `[redacted]`.
+
+    `spans` holds the start and end offsets of the secrets in `text`. A secret is replaced even if only part
+    of it is in the excerpt.
+    """
     parts = []
     for first, last in spans:
         if first < end and last > start:
@@ -84,7 +91,10 @@ def excerpt(text: str, spans: Sequence[Span], start: int, end: int) -> str:
 
 
 def unfinished_key(text: str) -> int | None:
-    """Return where the last private key in a text begins, if its end has not arrived yet."""
+    """Return the offset of a PEM private key in `text` that has a BEGIN line but no END line yet.
+
+    Return None if there is no such key.
+    """
     start = text.rfind("-----BEGIN ")
     is_open = start >= 0 and re.match(_KEY_BEGIN, text[start:]) and not re.search(_KEY_END, text[start:])
     return start if is_open else None
@@ -96,7 +106,10 @@ def _formats() -> list[re.Pattern[str]]:
 
 
 def _occurrences(text: str, secret: str) -> Iterator[Span]:
-    """Yield where a secret occurs. A long token is also recognized by its beginning or its end alone."""
+    """Yield the start and end offsets of each occurrence of `secret` in `text`.
+
+    A long token is also found if `text` has only its beginning or only its end.
+    """
     size = FRAGMENT_CHARS_MIN
     if len(secret) < 2 * size or "://" in secret or " " in secret:
         yield from ((start, start + len(secret)) for start in _positions(text, secret))

@@ -30,8 +30,11 @@ class OptionalText(Row, frozen=True):
 class Numbers(Row, frozen=True):
     """The latest values of a store's counters and clock.
 
-    A store issues event numbers, fencing tokens, result numbers, feed cursors and epochs. `highest` is the
-    largest of them all. The other fields describe the store's latest timestamp and latest event.
+    Attributes:
+        highest: The largest number that any counter has reached, such as an event number or a fencing token.
+        last_instant: The latest timestamp in the store.
+        last_seq: The number of the latest event.
+        last_event_at: The time of the latest event, or None if there are no events.
     """
 
     highest: int

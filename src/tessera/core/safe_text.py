@@ -32,9 +32,10 @@ def shortened(text: str, width: int) -> str:
 
 
 def last_lines(text: str, chars: int) -> str:
-    """Return the whole lines among the last `chars` characters, after a mark if anything is omitted.
+    """Return the last whole lines of `text` that fit in `chars` characters.
 
-    If even the last line is too long, return its end.
+    If anything was cut, the result starts with "[earlier output omitted]". If even the last line is too long,
+    only the end of that line is kept.
     """
     if len(text) <= chars:
         return text

@@ -1,7 +1,7 @@
-"""The URL at which this user's `tessera serve` is serving a store.
+"""Record and look up the URL at which this user's `tessera serve` is serving a store.
 
-The service keeps the URL in a file and locks it while it runs. A sign-in link therefore never leads to a port
-that another program has taken since.
+The service writes its URL to a file, and holds a lock on that file while it runs. An unlocked file is
+ignored, because its service has exited and another program may now be listening on that port.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from tessera.core.store_urls import is_d1, is_database
 
 @contextmanager
 def published(store: str, url: str) -> Iterator[None]:
-    """Let `find` return `url` during the block. Do nothing if the state directory is not writable."""
+    """Record that `store` is being served at `url`, for the duration of the `with` block.
+
+    Other processes look up the URL with `find`. Nothing is recorded if the state directory is not writable.
+    """
     with ExitStack() as stack:
         with suppress(OSError, RuntimeError):
             path = _directory() / f"{_name(store)}.{os.getpid()}"

@@ -36,11 +36,11 @@ class Settings(Struct, frozen=True):
         cors_origins: The web origins that may read responses.
         reap_seconds: How often expired leases and due retries are processed. Default: 5; 30 on D1.
         claims_per_minute: A rate limit on claims, per API key.
-        max_pending_claims: How many claims can wait for a task or for admission. Further ones get status 429.
+        max_pending_claims: How many claim requests can be waiting at a time. Further ones get status 429.
         claim_deadline_seconds: How long a claim is queued under load before it gets status 429.
         metrics_port: A port on 127.0.0.1 that serves `/metrics` without an API key.
         traces: Whether to emit an OpenTelemetry span for every operation. Needs the extra `otel`.
-        mcp_tools: The tools at `/mcp`: the seven for workers, or also those for producers.
+        mcp_tools: The tools at `/mcp`: `core` for working on tasks, or `all` to also enqueue and inspect.
         mcp_hosts: The host names that `/mcp` accepts, besides the service's own address.
         log: The format of the log.
         log_requests: The requests to log. `errors` logs only responses with a 5xx status.
@@ -66,11 +66,11 @@ class Settings(Struct, frozen=True):
 
 
 class LogSettings(Struct, frozen=True):
-    """Settings for the log that orders lite claims.
+    """Settings for the ordered log that decides which agent gets a task in `tessera lite`.
 
-    In a lite claim, each agent that wants a task writes a message to a log. The order of the messages decides
-    who gets the task, so third parties can verify the result. The log is kept in the store or on a Hedera
-    network. Hedera requires an account, a key and a mirror node.
+    Each agent that wants a task writes a message to the log. The order of the messages decides who gets the
+    task, so third parties can verify the result. The log is kept in the store or on the Hedera public ledger.
+    Hedera requires an account, a key and a mirror node (its read API).
 
     Attributes:
         lite_log: Where the log is kept: in the store, or on Hedera.
@@ -109,7 +109,7 @@ def from_environ(environ: Mapping[str, str], **overrides: Any) -> Settings:
 
 
 def log_from_environ(environ: Mapping[str, str]) -> LogSettings:
-    """Read `LogSettings` from the environment."""
+    """Read the settings for the ordered log of `tessera lite` from the environment."""
     return _read(LogSettings, environ, {})
 
 

@@ -13,7 +13,11 @@ _DESCRIPTORS: Final = "/proc/self/fd"
 
 @contextmanager
 def socket_address(path: str | os.PathLike[str]) -> Iterator[str]:
-    """Yield an address for binding or connecting to `path`. Only Linux has one for a longer path."""
+    """Yield an address with which to bind or connect to the Unix socket at `path`.
+
+    Socket addresses are limited to about 100 bytes. On Linux, a longer `path` is replaced by a short alias
+    under /proc/self/fd that is valid inside the `with` block. On other systems, `path` is yielded unchanged.
+    """
     if len(os.fsencode(path)) <= PATH_BYTES_MAX or not os.path.isdir(_DESCRIPTORS):
         yield os.fspath(path)
         return

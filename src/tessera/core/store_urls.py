@@ -42,9 +42,9 @@ def resolve_store_url(given: Where | None) -> str:
 def default_store_path(path: str) -> str:
     """Find the default store file, given its relative path.
 
-    Look in the current directory first. If the file is not there, use the repository's root directory, but
-    only if that directory has a `swarm.toml`. There the file is usually a link into the git directory. If
-    `git clean` has removed the link, use the file behind it.
+    Look in the current directory first. Otherwise use the root of the enclosing git repository, if that root
+    has a `swarm.toml`. The store there is usually a symbolic link to a file in `.git/tessera`. If `git clean`
+    has deleted the link, return the file in `.git/tessera` directly.
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
@@ -67,10 +67,13 @@ def file_of(url: Where | None) -> str:
     if is_database(resolve_store_url(url)):
         raise InvalidRequest(
             "this operation needs a SQLite store: to copy a PostgreSQL store, use pg_dump and pg_restore, "
-            "then run `tessera new-epoch`"
+            "then run `tessera new-epoch` on the copy to invalidate its old leases"
         )
     if resolve_store_url(url).startswith(TASK_SCHEME):
-        raise InvalidRequest("this operation needs the store's file, which an agent in a sandbox cannot open")
+        raise InvalidRequest(
+            "this operation needs the store's file, which an agent in a sandbox cannot open: "
+            "ask the user to run it outside the sandbox"
+        )
     if is_d1(resolve_store_url(url)):
         raise InvalidRequest("this operation needs a SQLite file and is not available on D1")
     return path_of(resolve_store_url(url))

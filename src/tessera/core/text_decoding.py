@@ -95,7 +95,7 @@ def read(file: BinaryIO, bytes_max: int) -> str:
     while piece := file.read(min(1 << 20, bytes_max + 1 - len(data))):
         data += piece
         if len(data) > bytes_max:
-            raise TooLong(f"more than {bytes_max:,} bytes")
+            raise TooLong(f"the text is too long: more than {bytes_max:,} bytes")
     return decoded(bytes(data))
 
 

@@ -14,10 +14,10 @@ def check_text_size(text: str | None, where: str, bytes_max: int) -> None:
 
 
 def fitting(sizes: Iterable[int], bytes_max: int) -> int:
-    """Return how many of the first documents fit in `bytes_max` bytes, given each document's size.
+    """Return how many items, taken in order, fit in `bytes_max` bytes, given their `sizes`.
 
-    For example, sizes 4, 5 and 3 with a limit of 10 give 2. The first document always counts, even if it is
-    too large.
+    For example, sizes 4, 5 and 3 with a limit of 10 give 2. The first item always counts, even if it is too
+    large.
     """
     number = 0
     for size in sizes:

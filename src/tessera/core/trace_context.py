@@ -55,7 +55,7 @@ def well_formed(traceparent: str | None) -> str | None:
 
 @contextmanager
 def carrying(traceparent: str | None) -> Iterator[None]:
-    """Make `traceparent` the current trace context for the duration of the block."""
+    """Make `traceparent` the current trace context for the duration of the `with` block."""
     token = _inherited.set(traceparent)
     try:
         yield

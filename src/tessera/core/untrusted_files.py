@@ -42,7 +42,10 @@ def parent_of(root: Path, relative: str | PurePath, *, create: bool = False) -> 
 
 
 def open_file(root: Path, relative: str | PurePath) -> BufferedReader:
-    """Open a regular file for reading. Raise `OSError` if it is missing or is anything else."""
+    """Open the regular file `root/relative` for reading. Raise `OSError` if there is no such file.
+
+    A symbolic link, directory or pipe also raises `OSError`.
+    """
     with parent_of(root, relative) as (directory, name):
         descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
@@ -90,7 +93,10 @@ def _replace(directory: int, temporary: str, name: str) -> None:
 
 
 def status(root: Path, relative: str | PurePath) -> os.stat_result | None:
-    """Return the status of a file, directory or link, or None if it is missing or behind a link."""
+    """Return the `lstat` result for `root/relative`.
+
+    Return None if the path does not exist, or if one of its parent directories is a symbolic link.
+    """
     try:
         with parent_of(root, relative) as (directory, name):
             return os.lstat(name, dir_fd=directory)
@@ -99,7 +105,7 @@ def status(root: Path, relative: str | PurePath) -> os.stat_result | None:
 
 
 def names(root: Path, relative: str | PurePath) -> list[str]:
-    """Return the names in a directory, or an empty list if it is missing or is anything else."""
+    """Return the names in the directory `root/relative`, or an empty list if it is not a directory."""
     try:
         with parent_of(root, PurePath(relative, "any")) as (directory, _):
             return os.listdir(directory)

@@ -1,4 +1,7 @@
-"""Map a swarm's worktrees, which are in the user's state directory, back to the checkout they belong to."""
+"""Find the user's git checkout that an agent's worktree belongs to.
+
+Agents' worktrees are kept outside the checkout, in Tessera's state directory.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +15,10 @@ OWNER_FILE: Final = "checkout"  # in each of those; contains the path of the che
 
 
 def is_agents_process() -> bool:
-    """Return True if this process descends from a command in a swarm's worktree, or runs in one.
+    """Return True if this process appears to have been started by one of Tessera's coding agents.
 
-    Some agent programs start MCP servers without their environment variables, but in their worktree.
+    The usual sign is the TESSERA_WORKTREE variable. Some agent programs do not pass that variable to the MCP
+    servers that they start, so a current directory inside an agent's worktree also counts.
     """
     if os.environ.get("TESSERA_WORKTREE"):
         return True
@@ -24,7 +28,10 @@ def is_agents_process() -> bool:
 
 
 def git_directory_of_owner(directory: Path) -> Path | None:
-    """Return the git directory of the user's checkout if `directory` is in one of its agents' worktrees."""
+    """Return the git directory of the user's checkout, given a `directory` inside an agent's worktree.
+
+    Return None if `directory` is not inside an agent's worktree.
+    """
     for parent in directory.parents:
         if parent.parts[-3:-1] == ("tessera", REPOSITORIES):
             with suppress(OSError):

@@ -87,10 +87,12 @@ def revoke(store: Tessera, emit: Any, key_id: str) -> None:
 
 @click.group()
 def approvals() -> None:
-    """Approve API keys with the `public` effect class.
+    """Approve API keys for tasks that publish or deploy.
 
-    An effect class describes the side effects that a task may have. To issue a key with the `public` class,
-    you need an approval. Each approval works once.
+    A task's effect class says which side effects the task may have, and the `public` class covers publishing
+    and deploying. Issuing an API key with that class requires an approval token. Each token works once.
+
+    To approve an agent's branch, use `tessera review` instead.
 
     \b
     Example:

@@ -18,7 +18,8 @@ from tessera.core.limits import SIGN_IN_LINK_SECONDS
 def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_user: bool) -> None:
     """Print a link that signs you in to the web UI as an admin.
 
-    The link works once, within 10 minutes, and leads to PAGE. You need direct access to the store.
+    The link works once, expires after 10 minutes, and opens PAGE (a path such as /work). --store must name
+    the store's file or database, not the URL of a service.
 
     \b
     Example:
@@ -31,7 +32,9 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
     from tessera.core.store_urls import is_service
 
     if is_service(url):
-        raise InvalidRequest("a link needs direct access: run this with the service's own --store")
+        raise InvalidRequest(
+            "cannot create a sign-in link through a service URL: set --store to its file or database"
+        )
     page = "/" + page.lstrip("/")
     if not sign_in_links.is_page(page):
         raise InvalidRequest("PAGE must be a path of the web UI, such as /work or /admin/tasks")
@@ -40,7 +43,8 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
     with options.opened(url, None, makes=False) as store:
         if (address := address or service_address.find(url)) is None:
             raise InvalidRequest(
-                "you are not serving this store: start `tessera serve` or `tessera up`, or pass --url"
+                "found no running service for this store: start `tessera serve` or `tessera up`, "
+                "or pass the web UI's address with --url"
             )
         assert isinstance(store.door, LocalTransport)
         token = store.door.sign_in_token(sign_in_links.current_user(address, any_user=any_user))

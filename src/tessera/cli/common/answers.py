@@ -1,4 +1,8 @@
-"""Answers on the command line: JSON, or a bare word that the question's schema lists."""
+"""Parse the answer to a question from a command-line argument.
+
+An answer is JSON. If the question offers fixed choices, a choice may also be typed without JSON's quotes:
+`allow` instead of `'"allow"'`.
+"""
 
 from __future__ import annotations
 
@@ -18,17 +22,24 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class _Word:
-    """An argument that is not JSON, with the error to raise unless the schema lists it."""
+    """An answer that was typed as an unquoted word, such as `allow`, and so is not valid JSON.
+
+    `error` is the JSON parse error. It is raised later if the word is not among the question's choices.
+    """
 
     text: str
     error: click.BadParameter
 
 
 class _Answer(options.Document):
-    """A JSON document, or a word that `resolve` must check."""
+    """The click parameter type for the answer to a question: JSON, or an unquoted word."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Parse the document, and defer the error if it may be a bare word."""
+        """Parse `value` as JSON.
+
+        If parsing fails and `value` starts with a letter, return a `_Word` instead of raising an error.
+        `resolve` later checks that word against the question's choices.
+        """
         try:
             return super().convert(value, param, ctx)
         except click.BadParameter as error:
@@ -41,7 +52,11 @@ ANSWER: Final = _Answer()
 
 
 def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
-    """Return the value of an `ANSWER` argument. A bare word must be in the `enum` of one of `questions`."""
+    """Return the JSON value of an answer that was given on the command line.
+
+    An unquoted word, such as `allow`, becomes a string if one of `questions` offers that word as a choice (in
+    the `enum` of its answer schema). Any other unquoted word raises `BadParameter`.
+    """
     if not isinstance(answer, _Word):
         return answer
     with suppress(TesseraError):

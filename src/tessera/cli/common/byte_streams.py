@@ -74,7 +74,10 @@ class ProgressReader:
 
 @contextmanager
 def counted(file: BinaryIO, label: str) -> Iterator[Any]:
-    """Yield the file, with a progress bar if stderr is a terminal and the file's size is known."""
+    """Wrap `file` so that reading it shows a progress bar. Use as a context manager.
+
+    There is no bar if stderr is not a terminal or the file's size is unknown.
+    """
     size = size_of(file) if sys.stderr.isatty() else None
     if size is None:
         yield file
@@ -97,7 +100,7 @@ def check_output_target(target: str) -> None:
 
 
 def write(content: models.Content, target: str, emit: Any) -> None:
-    """Write verified content to `target`, which is a file path or `-` for standard output.
+    """Write a downloaded blob or object to `target`, a file path or `-` for standard output.
 
     After writing to a file, also print the content's metadata.
     """
@@ -111,9 +114,9 @@ def write(content: models.Content, target: str, emit: Any) -> None:
 
 @contextmanager
 def opened(target: str) -> Iterator[BinaryIO]:
-    """Open standard output or a file for writing.
+    """Open `target`, a file path or `-` for standard output, for writing in a `with` block.
 
-    A regular file is replaced atomically at the end of the block, and is left unchanged if the block raises.
+    A regular file is replaced atomically when the block ends, and is left unchanged if the block raises.
     """
     if target == STANDARD:
         yield cast(BinaryIO, click.open_file(STANDARD, "wb"))

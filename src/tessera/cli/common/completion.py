@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
-    """Return the queue names, without descriptions."""
+    """Return the queue names to suggest, each paired with None in place of a description."""
     return [(queue.name, None) for queue in store.queues_page(limit=PAGE_MAX).queues]
 
 

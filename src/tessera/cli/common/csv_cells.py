@@ -1,7 +1,7 @@
 """CSV that a spreadsheet can open without evaluating anything.
 
-Spreadsheets run a cell that starts with `=`, `+`, `-` or `@` as a formula, and agents write the text in these
-cells. Such a cell gets a leading apostrophe, which marks it as text. `unescape` reverses that exactly.
+Spreadsheets run a cell that starts with `=`, `+`, `-` or `@` as a formula, which is unsafe for text that an
+agent wrote. `escape` adds a leading apostrophe to mark the cell as text, and `unescape` removes it again.
 """
 
 from __future__ import annotations

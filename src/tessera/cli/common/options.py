@@ -31,7 +31,7 @@ Body = Callable[..., None]
 
 
 def _track_key_file(ctx: click.Context, _param: click.Parameter, path: str | None) -> str | None:
-    """Keep the key file out of every sandbox that the command starts."""
+    """Register the `--key-file` path as a secret, so that sandboxed agents cannot read the file."""
     if path is not None:
         ctx.with_resource(key_files.using(path))
     return path
@@ -63,9 +63,10 @@ def makes_store(body: Body) -> Body:
 
 
 def polls_store(body: Body) -> Body:
-    """Add `--store` and `--key-file` to a command that polls, and pass it the open store.
+    """Add `--store` and `--key-file` to a command, and pass it the open store.
 
-    A request to an unreachable service is retried only once.
+    Meant for commands that refresh periodically, such as `tessera top`. A request to an unreachable service
+    is retried only once, because the next refresh tries again anyway.
     """
     return _with_store(body, makes=False, retries=1)
 
@@ -103,10 +104,10 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
 def opened(
     url: str, key: str | None, *, makes: bool, retries: int | None = None, of_agents: bool = False
 ) -> Tessera:
-    """Open the store at `url`.
+    """Open the store at `url`. If `makes` is true, create the store if it is missing.
 
-    This function imports only what it needs: the HTTP client for a service, or the storage engine for any
-    other store. `retries` sets how often the HTTP client retries a request.
+    `retries` sets how often a request to a service is retried. With `of_agents`, the error for a missing
+    store suggests `tessera up`. The HTTP client and the storage engine are each imported only if needed.
     """
     from tessera.core.store_urls import is_service
 
@@ -141,7 +142,9 @@ def _require_store(url: str, *, of_agents: bool) -> None:
         if not (is_beside_swarm or of_agents):
             raise
         how = "tessera up" if is_beside_swarm else "tessera init, then tessera up"
-        raise NotFound(f"there is no store at {path}: check --store, or start the agents ({how})") from error
+        raise NotFound(
+            f"there is no store at {path}: check --store, or start the agents ({how}), which creates it"
+        ) from error
 
 
 def read_key(name: str) -> str:
@@ -311,7 +314,10 @@ def _content(name: str, bytes_max: int) -> str:
 
 
 class Amount(click.FloatRange):
-    """A finite number. Infinity and NaN are rejected explicitly, because they can pass range checks."""
+    """A click parameter type for a finite number within a range.
+
+    Infinity and NaN are rejected explicitly, because they can pass range checks.
+    """
 
     unit = "things"
 
@@ -380,7 +386,7 @@ class Timestamp(click.ParamType[str]):
     name = "when"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Parse the same formats as `Instant`, and return the time in RFC 3339 format."""
+        """Convert a date, a time, a Unix time or an age such as `2h` to an RFC 3339 timestamp."""
         from tessera.core.timestamps import rfc3339
 
         return rfc3339(Instant().convert(value, param, ctx) * 1_000)
@@ -499,8 +505,8 @@ def expected_version(noun: str) -> Callable[[Body], Body]:
 def paged(of: str, cursor: str, most: int = PAGE_MAX) -> Callable[[Body], Body]:
     """Return a decorator that adds the pagination options `--limit` and `--after`.
 
-    The help shows `cursor` as the option's placeholder, as in `--after N`. If `cursor` is "N", the option
-    takes an integer.
+    `of` names the listed item in the help text, and `most` is the largest page size. `cursor` is the
+    placeholder that the help shows, as in `--after ID`. If `cursor` is "N", `--after` takes an integer.
     """
     number: dict[str, Any] = {"type": int, "default": 0} if cursor == "N" else {}
 

@@ -18,9 +18,7 @@ _UNKNOWN: Final = re.compile(r"queue (\S+?)(?: does not exist)?(: define it firs
 
 @contextmanager
 def suggesting_queues(store: Tessera) -> Iterator[None]:
-    """Catch a `NotFound` error about a queue, and raise it again with a similar queue name as a
-    suggestion.
-    """
+    """Add "did you mean ...?" to any error about an unknown queue that the `with` block raises."""
     try:
         yield
     except NotFound as error:
@@ -31,7 +29,10 @@ def suggesting_queues(store: Tessera) -> Iterator[None]:
 
 
 def queue_hint(store: Tessera, name: str) -> str:
-    """Return a suffix for an error message that suggests a similar queue name, or an empty string."""
+    """Return ": did you mean X?", where X is the existing queue whose name is closest to `name`.
+
+    Return an empty string if no queue has a similar name.
+    """
     from tessera.core.decoding_errors import nearest
 
     with suppress(TesseraError):  # the original error is enough

@@ -36,13 +36,13 @@ _FORCE_TERMINAL: Final = ("FORCE_COLOR", "TTY_COMPATIBLE")
 
 
 class Renderable(Protocol):
-    """Content that can be rendered as plain text or with rich."""
+    """Content that can be rendered as plain text or with the `rich` library."""
 
     def plain(self) -> str:
         """Return the content as plain text that ends in a newline."""
 
     def drawn(self) -> RenderableType:
-        """Return the content as a rich renderable."""
+        """Return the content as an object that the `rich` library can print."""
 
 
 View = TypeVar("View", bound=Callable[[Any], Renderable])
@@ -236,7 +236,7 @@ def short(document: Any) -> str:
 
 
 def short_or_none(document: Any) -> str | None:
-    """Format a document as one truncated line of JSON, or return None for null."""
+    """Format a document as one truncated line of JSON. Return None if `document` is None."""
     return None if document is None else short(document)
 
 

@@ -31,7 +31,7 @@ def feeds() -> None:
 @options.prints
 @options.takes_store
 def list_feeds(store: Tessera, emit: Any, **page: Any) -> None:
-    """List feeds and their latest cursors.
+    """List feeds, each with the cursor of its latest item.
 
     \b
     Example:
@@ -71,9 +71,10 @@ def publish(store: Tessera, emit: Any, feed: str, payload: Any) -> None:
 @options.prints
 @options.takes_store
 def poll(store: Tessera, emit: Any, feed: str, after: int, limit: int, wait: float, follow: bool) -> None:
-    """Read a feed's items after a cursor, or follow the feed.
+    """Read a page of items from a feed, or follow the feed.
 
-    Prints one page of items. With --follow, prints each item on its own line as it arrives.
+    Each item has a cursor, which is its position in the feed. Pass the last cursor that you saw as --after.
+    With --follow, each item is printed on its own line as it arrives.
 
     \b
     Example:

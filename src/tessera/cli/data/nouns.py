@@ -1,4 +1,4 @@
-"""The `tessera nouns` commands, which search and read records and objects."""
+"""The `tessera nouns` commands, which search and read stored JSON documents and files."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ home = click.option(
 
 @click.group()
 def nouns() -> None:
-    """Search and read records and objects (together called nouns).
+    """Search and read stored JSON documents and files.
+
+    A "noun" is anything in the search index: a JSON document stored with `tessera records`, or a file stored
+    with `tessera objects`.
 
     \b
     Example:
@@ -42,14 +45,15 @@ def nouns() -> None:
 @options.prints
 @options.takes_store
 def search(store: Tessera, emit: Any, query: str, among: str | None, bucket: str | None, limit: int) -> None:
-    """Search the text of records and objects, best match first.
+    """Search stored JSON documents and files, best match first.
 
-    Each result is summarized in at most 150 tokens. QUERY is plain text in any language and has no operators.
-    If it starts with a dash, put `--` before it.
+    The search covers everything stored with `tessera records` and `tessera objects`. Each result is
+    summarized in at most 150 tokens. QUERY is plain text in any language and has no operators. If it starts
+    with a dash, put `--` before it.
 
     \b
     Example:
-      tessera nouns search "rotate signing keys" --bucket nouns
+      tessera nouns search "rotate signing keys" --bucket drafts
       tessera nouns search -- --lease-seconds
     """
     emit(models.Nouns(store.search_nouns(query, among, bucket, limit=limit)))
@@ -61,7 +65,7 @@ def search(store: Tessera, emit: Any, query: str, among: str | None, bucket: str
 @options.prints
 @options.takes_store
 def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
-    """Show a record's or object's metadata and recent versions.
+    """Show the metadata and versions of a document or file.
 
     REF is STORE/KEY or BUCKET/KEY, as printed by `tessera nouns search`.
 
@@ -83,7 +87,7 @@ def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
 @options.prints
 @options.takes_store
 def read(store: Tessera, emit: Any, ref: str, first: int, length: int, **selector: Any) -> None:
-    """Print part of a record's or object's text.
+    """Print part of the text of a stored document or file.
 
     REF is STORE/KEY or BUCKET/KEY, as printed by `tessera nouns search`. The text is read as UTF-8. For
     other encodings, use `tessera objects get`.

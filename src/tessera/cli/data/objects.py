@@ -17,7 +17,7 @@ key = click.argument("key")
 
 @click.group()
 def buckets() -> None:
-    """Create and list buckets, which hold objects.
+    """Create and list buckets, which hold versioned files.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Terminal output for search results and for reflexes (saved steps to take in a known situation)."""
+"""Terminal output for `tessera nouns` (full-text search) and `tessera reflex` (saved procedures)."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def text(response: models.NounText) -> Renderable:
 
 @view
 def recalled(response: models.Recalled) -> Renderable:
-    """Render the reflexes (saved steps) and dead tasks that match a query, with their similarity scores."""
+    """Render the reflexes (saved procedures) and failed tasks that match a query, with their scores."""
     steps = (
         (match.key, "exact" if match.exact else f"{match.score:.2f}", text_layout.short(match.step))
         for match in response.matches

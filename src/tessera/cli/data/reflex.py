@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 @click.group()
 def reflex() -> None:
-    """Save and look up reflexes: steps to take in a known situation.
+    """Save and look up reflexes (procedures for known situations).
+
+    A reflex pairs a description of a situation with a JSON document that says what to do. Agents look up
+    reflexes to reuse earlier solutions. Tessera never runs a reflex itself.
 
     \b
     Example:
@@ -33,9 +36,10 @@ def reflex() -> None:
 @options.prints
 @options.makes_store
 def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected_version: int | None) -> None:
-    """Save a step to take when a situation comes up again.
+    """Save a procedure for agents to reuse in a given situation.
 
-    TRIGGER describes the situation. STEP is JSON, @FILE, or - for standard input.
+    KEY is a name for the procedure. TRIGGER describes the situation in words, and is what `tessera reflex
+    match` searches. STEP says what to do, as JSON, @FILE, or - for standard input.
 
     \b
     Example:
@@ -60,10 +64,10 @@ def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected
 @options.prints
 @options.takes_store
 def match(store: Tessera, emit: Any, query: str, limit: int) -> None:
-    """Find reflexes and dead tasks that are similar to a query.
+    """Find saved procedures and failed tasks that match a query.
 
-    A reflex is a saved step to take in a known situation. Dead (permanently failed) tasks are listed as a
-    warning that similar work has failed before.
+    QUERY describes your situation in words. The procedures are those saved with `tessera reflex learn`. Dead
+    (permanently failed) tasks are listed as a warning that similar work has failed before.
 
     \b
     Example:

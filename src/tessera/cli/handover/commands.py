@@ -123,8 +123,8 @@ def ask(store: Tessera, emit: Any, task_id: str, fencing_token: int, question: s
 def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str | None) -> None:
     """Answer a question.
 
-    ANSWER is JSON, @FILE, or - for standard input. A word that the question offers, such as allow, needs no
-    quotes. If a task is parked (suspended) until this question is answered, the task resumes.
+    ANSWER is JSON, @FILE, or - for standard input. If the question offers choices, such as allow, you can
+    type a choice without JSON quotes. A task that is parked (waiting for this answer) resumes.
 
     \b
     Example:
@@ -170,9 +170,10 @@ def list_questions(store: Tessera, emit: Any, **filters: Any) -> None:
 @options.prints
 @options.takes_store
 def always(store: Tessera, emit: Any, queue: str | None) -> None:
-    """List the requests that agents may always make.
+    """List the permissions that agents were granted permanently.
 
-    The answer "always" to a permission question allows the same request in every later task of the queue.
+    When an agent asks for permission, for example to run a command, you can answer "always". The same request
+    is then allowed in every later task of that queue. Undo this with `tessera questions revoke`.
 
     \b
     Example:
@@ -188,7 +189,10 @@ def always(store: Tessera, emit: Any, queue: str | None) -> None:
 @options.prints
 @options.takes_store
 def revoke(store: Tessera, emit: Any, question_id: str) -> None:
-    """Revoke the answer "always", so that later tasks ask again.
+    """Revoke a permission that agents were granted permanently.
+
+    QUESTION is the id of a permission request that was answered with "always"; `tessera questions always`
+    lists them. Agents must ask for that permission again in later tasks.
 
     \b
     Example:
@@ -220,8 +224,8 @@ def instructions() -> None:
 def set_(store: Tessera, emit: Any, queue: str, text: str, kind: str | None) -> None:
     """Set a queue's instructions.
 
-    TEXT may be @FILE, or - for standard input. Empty text removes the instructions. Each worker receives the
-    instructions once, when it claims a task.
+    TEXT may be @FILE, or - for standard input. Empty text removes the instructions. A worker receives the
+    text with the first task that it claims, and again whenever the text changes.
 
     \b
     Example:
@@ -235,7 +239,9 @@ def set_(store: Tessera, emit: Any, queue: str, text: str, kind: str | None) -> 
 @options.prints
 @options.takes_store
 def show_instructions(store: Tessera, emit: Any, queue: str) -> None:
-    """Show a queue's instructions, general ones first.
+    """Show a queue's instructions.
+
+    Instructions for all tasks come first, followed by those for one kind of task.
 
     \b
     Example:

@@ -80,7 +80,7 @@ def _questions(answer: models.Questions) -> Renderable:
 
 @dataclass(frozen=True)
 class Revocation:
-    """The outcome of revoking the answer "always" to a question."""
+    """The result of `tessera questions revoke`, which withdraws an agent's permanent permission."""
 
     question_id: str
     was_in_effect: bool

@@ -52,8 +52,11 @@ def claim(
 ) -> None:
     """Lease the next task from one or more queues.
 
-    Prints the task and its fencing token. Pass that token to `heartbeat`, `submit`, `split`, `park` and
-    `release`. If no task is ready, prints when to try again and exits with code 0. If you name several
+    A lease is the exclusive right to work on a task until a deadline. The command prints the task and a
+    fencing token, a number that identifies your lease. Pass that token to `heartbeat`, `submit`, `split`,
+    `park` and `release`.
+
+    If no task is ready, the command prints when to try again and exits with code 0. If you name several
     queues, each gets a share of the claims in proportion to its weight setting.
 
     \b
@@ -78,7 +81,7 @@ def claim(
 def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
     """Explain on stderr why a claim found no task although tasks are ready.
 
-    This reports tasks that are blocked by a limit, and tasks whose effect class the API key does not permit.
+    This reports tasks that are blocked by a limit, and tasks whose side effects the API key does not permit.
     """
     from tessera.cli.queues.limit_views import held_back
 
@@ -110,7 +113,8 @@ def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
 def heartbeat(store: Tessera, emit: Any, task_id: str, fencing_token: int, **progress: Any) -> None:
     """Extend a lease and report progress.
 
-    Heartbeats extend a lease only up to its hard deadline. Use --renew for longer work.
+    Heartbeats cannot extend a lease beyond the queue's maximum lease length. To work longer, use --renew,
+    which starts a new lease with a new token.
 
     \b
     Example:
@@ -130,9 +134,11 @@ def heartbeat(store: Tessera, emit: Any, task_id: str, fencing_token: int, **pro
 def read_lease(
     store: Tessera, emit: Any, task_id: str, fencing_token: int, part: str, first: int, length: int
 ) -> None:
-    """Read a large field of a lease in chunks.
+    """Read a claimed task's input or related data in chunks.
 
-    Name the field to read, such as `children`. Use --first and --length to select a range of its bytes.
+    Use this when the data is too large to read in one piece. Name the part to read: for example `brief` (the
+    task's input) or `children` (the results of its child tasks). --first and --length select a range of
+    bytes.
 
     \b
     Example:
@@ -195,7 +201,9 @@ def submit(
 @options.prints
 @options.takes_store
 def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children: Any) -> None:
-    """Split a task into child tasks and wait for them.
+    """Split a task into up to 100 child tasks and wait for them.
+
+    For more children, use `tessera fan-out`.
 
     CHILDREN is a JSON list, @FILE, or - for standard input. Each child is an object with a brief (its input).
     A child's kind, queue, effect_class and priority default to the parent's. A child may also have a task_id,
@@ -216,9 +224,11 @@ def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children:
 @options.prints
 @options.takes_store
 def fan_out(store: Tessera, emit: Any, task_id: str, fencing_token: int, children: Any) -> None:
-    """Split a task into as many as 10,000 child tasks and wait for them.
+    """Split a task into up to 10,000 child tasks and wait for them.
 
-    CHILDREN has the same format as for `tessera split`. Read their outputs with `tessera tasks children`.
+    Use this instead of `tessera split`, which allows only 100 children. CHILDREN is a JSON list, @FILE, or -
+    for standard input, in the same format as for `tessera split`. Read the children's outputs with `tessera
+    tasks children`.
 
     \b
     Example:
@@ -311,7 +321,7 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
 def release(
     store: Tessera, emit: Any, task_id: str, fencing_token: int, delay_seconds: float, **pause: Any
 ) -> None:
-    """Release a task without counting a failure.
+    """Return a claimed task to its queue without counting a failure.
 
     After a provider's rate limit error, use --pause to hold back other tasks that use the same provider.
 

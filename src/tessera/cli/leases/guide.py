@@ -26,7 +26,10 @@ def guide() -> None:
 
 
 def change_skill(client: str, name: str, path: Path | None, *, remove: bool, yes: bool, emit: Any) -> None:
-    """Install or remove the guide as a skill, after asking for confirmation."""
+    """Install or remove the output of `tessera guide` as a skill file for Claude Code or Codex.
+
+    `path` defaults to a SKILL.md in the project's skill directory. Ask for confirmation unless `yes` is true.
+    """
     from tessera.cli.common.agent_files import change, remove_file
     from tessera.core.guide import skill
 

@@ -1,4 +1,4 @@
-"""`tessera jobs`: record the model calls made for a task, with their usage and cost."""
+"""`tessera jobs`: record the LLM calls made for a task, with their usage and cost."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ job = click.argument("job_id", metavar="JOB_ID")
 def jobs() -> None:
     """Record and list LLM usage and cost.
 
-    A job is one model call or agent run made for a leased task.
+    A job is the record of one LLM call or agent run that was made for a task.
 
     \b
     Example:
@@ -36,7 +36,7 @@ def jobs() -> None:
 @options.prints
 @options.takes_store
 def register(store: Tessera, emit: Any, task_id: str, fencing_token: int, job_id: str, model: str) -> None:
-    """Register a model job for a leased task.
+    """Record an LLM call that was made for a claimed task.
 
     Repeating the command with the same arguments changes nothing.
 
@@ -60,7 +60,7 @@ def register(store: Tessera, emit: Any, task_id: str, fencing_token: int, job_id
 @options.prints
 @options.takes_store
 def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
-    """Update a job's status, usage or cost.
+    """Update the status, usage or cost of a recorded LLM call.
 
     Values that you omit stay the same.
 
@@ -88,7 +88,7 @@ def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
 @options.prints
 @options.takes_store
 def list_(store: Tessera, emit: Any, task_id: str | None, limit: int, after: str | None) -> None:
-    """List the model jobs of one task or of all tasks, oldest first.
+    """List the LLM calls of one task or of all tasks, oldest first.
 
     \b
     Example:

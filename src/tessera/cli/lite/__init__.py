@@ -1,4 +1,7 @@
-"""The `tessera lite` commands for workspaces and verifiable claims. Subcommands are imported lazily."""
+"""The `tessera lite` commands, for queues whose task assignments can be audited.
+
+Subcommands are imported lazily.
+"""
 
 from __future__ import annotations
 
@@ -10,30 +13,33 @@ from tessera.cli.command_table import Headings, Table
 
 COMMANDS: Final[Headings] = {
     "Commands": {
-        "workspace": ("lite.define", "Create, list and show workspaces."),
+        "workspace": ("lite.define", "Create, list and show workspaces (tenants)."),
         "role": ("lite.define", "Create and update a workspace's roles."),
         "queue": ("lite.define", "Assign a queue to a workspace."),
         "agent": ("lite.define", "Create and update a workspace's agents."),
         "task": ("lite.define", "Add a task to a workspace's queue."),
         "claim-next": ("lite.claims", "Claim the next task in a workspace's queue."),
         "claim": ("lite.claims", "Try to claim a specific task."),
-        "claims": ("lite.claims", "List claims, oldest first."),
-        "verify": ("lite.verify", "Verify all claims against the ordered log."),
-        "export": ("lite.verify", "Export the messages in a role's topic as JSON Lines."),
-        "verifier": ("lite.verify", "Print a standalone script that verifies exported messages."),
+        "claims": ("lite.claims", "List agents' attempts to claim tasks, oldest first."),
+        "verify": ("lite.verify", "Check that each task went to the agent that claimed it first."),
+        "export": ("lite.verify", "Export a log of task claims as JSON Lines, for an audit."),
+        "verifier": ("lite.verify", "Print a standalone script that verifies an exported log."),
         "secret": ("lite.verify", "Print the secret that hides a workspace's ids in the log."),
-        "topic": ("lite.verify", "Create a topic on the configured Hedera network."),
-        "recover": ("lite.claims", "Finish claims that were interrupted."),
+        "topic": ("lite.verify", "Create a log for task claims on the Hedera public ledger."),
+        "recover": ("lite.claims", "Finish task claims that a crash interrupted."),
     },
 }
 
 
 @click.group(cls=Table, headings=COMMANDS)
 def lite() -> None:
-    """Manage workspaces, where anyone can verify task claims.
+    """Manage queues where outsiders can verify which agent got each task.
 
-    A workspace is a tenant with its own roles, agents and queues. An agent claims a task by appending a
-    message to an ordered log. If several agents claim the same task, the first valid message wins the task.
+    In a "lite" queue, an agent claims a task by appending a message to an ordered log. If several agents
+    claim the same task, the first valid message wins, so anyone who can read the log can check the outcome.
+    The log is kept in the store or on the Hedera public ledger.
+
+    Each lite queue belongs to a workspace, which is a tenant with its own agents and roles.
 
     \b
     Example:

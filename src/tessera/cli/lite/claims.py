@@ -1,4 +1,4 @@
-"""The `tessera lite` commands that make, list and recover claims."""
+"""The `tessera lite` commands that claim tasks, list past claims and finish interrupted claims."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ _claim_options = options.combined(
 def claim_next(store: Tessera, emit: Any, queue: str, **attempt: Any) -> None:
     """Claim the next task in a workspace's queue.
 
-    Prints the task, its lease and the proof of the claim. Exits with status 1 if the claim is rejected, and
-    with status 0 if there are no tasks.
+    Prints the task, its lease, and the claim's position in the ordered log as proof. Exits with status 1 if
+    the claim is rejected, and with status 0 if there are no tasks.
 
     \b
     Example:
@@ -89,7 +89,7 @@ def _print_claim(emit: Any, response: models.ClaimAnswer) -> None:
 @options.prints
 @options.takes_store
 def claims(store: Tessera, emit: Any, **filters: Any) -> None:
-    """List claims, oldest first.
+    """List agents' attempts to claim tasks, oldest first.
 
     \b
     Example:
@@ -102,9 +102,10 @@ def claims(store: Tessera, emit: Any, **filters: Any) -> None:
 @options.prints
 @options.takes_store
 def recover(store: Tessera, emit: Any) -> None:
-    """Finish claims that were interrupted.
+    """Finish task claims that were interrupted, for example by a crash.
 
-    A running service does this automatically.
+    The ordered log decides whether each interrupted claim won its task. A running service does this
+    automatically.
 
     \b
     Example:

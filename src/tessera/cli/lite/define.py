@@ -23,7 +23,7 @@ CAPABILITIES = "A capability of the agent. Can be repeated. Default: unchanged."
 
 @click.group()
 def workspace() -> None:
-    """Create, list and show workspaces.
+    """Create, list and show workspaces (tenants).
 
     \b
     Example:
@@ -111,7 +111,8 @@ def role() -> None:
 def define_role(store: Tessera, emit: Any, workspace_id: str, role_id: str, name: str, **given: Any) -> None:
     """Create or update a role. ROLE must start with role_.
 
-    A role's topic is the ordered log that records its claims. The topic cannot be changed later.
+    An agent can claim a task only if it has the role that the task requires. Each role has a topic, which is
+    the ordered log that records those claims. The topic cannot be changed later.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""The `tessera lite` commands that verify claims and export the log for third-party audits."""
+"""The `tessera lite` commands that audit the ordered log of task claims, or export that log."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ if TYPE_CHECKING:
 @options.prints
 @options.takes_store
 def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) -> None:
-    """Verify all claims against the ordered log.
+    """Check that each task went to the agent that claimed it first.
 
-    Each role has its own log of claims, called a topic. The command replays each topic from its first
-    message. It recomputes the running hashes and the winner of each task, and compares the results with the
-    stored claims.
+    Agents claim tasks by appending messages to an ordered log, called a topic. This command replays each
+    topic from the start, checks its hash chain, and works out which agent should have received each task. It
+    then compares the result with the claims in the store.
 
-    Local topics are read from the store. Other topics are read from the network selected by TESSERA_LITE_LOG.
-    Prints the first problem in each topic. Exits with status 1 if there is a problem or a topic cannot be
-    read.
+    Local topics are read from the store. Other topics are read from the Hedera network selected by
+    TESSERA_LITE_LOG. Prints the first problem in each topic. Exits with status 1 if there is a problem or a
+    topic cannot be read.
 
     \b
     Example:
@@ -58,11 +58,13 @@ def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) 
 @click.option("--claims", is_flag=True, help="Export all stored claims on the topic instead of its messages.")
 @options.takes_store
 def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, claims: bool) -> None:
-    """Export a role's log of claims as JSON Lines.
+    """Export a log of task claims as JSON Lines, for an audit.
 
-    The log is called a topic. Its messages are printed in the same format as on a Hedera mirror node. With
-    --claims, the command prints the stored claims instead. To check the two exports against each other, use
-    the script from `tessera lite verifier`.
+    Each role (see `tessera lite role`) has an ordered log, called a topic, in which its agents claim tasks.
+    This command prints the messages in ROLE's log, in the format of the Hedera public ledger's read API.
+
+    With --claims, the command prints the store's own record of those claims instead. To check the two exports
+    against each other, use the script from `tessera lite verifier`.
 
     \b
     Example:
@@ -80,7 +82,7 @@ def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, c
 
 
 def _export_claims(store: Tessera, topic_id: str) -> None:
-    """Print as JSON Lines every claim that was made through one topic (an ordered log)."""
+    """Print as JSON Lines the store's record of each task claim made in the ordered log `topic_id`."""
     import msgspec
 
     after: str | None = None
@@ -100,8 +102,8 @@ def _export_claims(store: Tessera, topic_id: str) -> None:
 def secret(store: Tessera, emit: Any, workspace_id: str) -> None:
     """Print the secret that hides a workspace's ids in the log.
 
-    The log contains hashes in place of ids. Anyone who has the secret can match those hashes to ids, so share
-    the secret only with auditors. It is printed in hex.
+    The ordered log of task claims may be public, so it contains keyed hashes in place of ids. Anyone who has
+    the secret can match those hashes to ids, so share the secret only with auditors. It is printed in hex.
 
     \b
     Example:
@@ -117,7 +119,7 @@ def secret(store: Tessera, emit: Any, workspace_id: str) -> None:
 def verifier(language: str) -> None:
     """Print a standalone script that verifies exported messages.
 
-    The script runs without Tessera.
+    The script checks the output of `tessera lite export`, and runs without Tessera.
 
     \b
     Example:
@@ -133,9 +135,9 @@ def verifier(language: str) -> None:
 @options.prints
 @options.takes_store
 def topic(store: Tessera, emit: Any) -> None:
-    """Create a topic on the configured Hedera network.
+    """Create a log for task claims on the Hedera public ledger.
 
-    A topic is an ordered log of claims. Pass the new topic's id to `tessera lite role define --topic`.
+    Hedera calls such an ordered log a topic. Pass the new topic's id to `tessera lite role define --topic`.
     Writing to the topic requires its Hedera submit key.
 
     \b

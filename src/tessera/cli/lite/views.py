@@ -114,7 +114,7 @@ def claims(response: models.Claims) -> Renderable:
 
 @view
 def recovered(response: models.Recovered) -> Renderable:
-    """Render the number of recovered claims by outcome."""
+    """Render how many interrupted task claims `tessera lite recover` finished, by outcome."""
     ended = f"{response.claimed} claimed, {response.missed} missed, {response.void} void"
     return Text(f"{ended}; {response.verified} proofs verified")
 
@@ -157,13 +157,13 @@ def topics_verified(response: models.TopicsVerified) -> Renderable:
 
 @view
 def secret(response: models.WorkspaceSecret) -> Renderable:
-    """Render only the secret, so that the output can be redirected to a file."""
+    """Render only a workspace's secret, so that the output can be redirected to a file."""
     return Text(response.secret)
 
 
 @view
 def made_topic(response: models.MadeTopic) -> Renderable:
-    """Render a new topic's id, and the command that assigns the topic to a role."""
+    """Render the id of a new Hedera topic (ordered log), and the command that assigns it to a role."""
     topic_id = response.topic_id
     return Text(f"Created topic {topic_id}. To use it: tessera lite role define … --topic {topic_id}")
 

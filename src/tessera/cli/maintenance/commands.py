@@ -70,15 +70,17 @@ def _existing(url: str) -> Iterator[Tessera]:
 def verify(
     url: str, emit: Any, commit: str | None, keys: tuple[str, ...], receipts: bool, roots: tuple[TextIO, ...]
 ) -> None:
-    """Check the store's integrity, or the provenance of a commit.
+    """Check the store's integrity, or the signed origin of a commit.
 
-    Without COMMIT, checks receipts, hashes, record versions, counts, leases, dependencies, the event log and
-    the database file. All checks use one snapshot, so workers can keep running. Nothing is repaired. Exits 1
-    if there are problems, and lists the first few from each check.
+    Without COMMIT, the command checks the store: receipts (hashes of submitted results), other hashes, record
+    versions, counts, leases, dependencies, the event log and the database file. All checks use one snapshot,
+    so workers can keep running. Nothing is repaired. Exits 1 if there are problems, and lists the first few
+    from each check.
 
-    With COMMIT, or a range of commits, checks each commit and its files against the statement that was signed
-    when it landed. This needs no store and no network. Trusts this machine's keys, and those in the git
-    setting `tessera.trustedKey`. Exits 1 if a commit fails or has no statement.
+    With COMMIT, or a range of commits, the command checks git history. When Tessera merges an agent's branch,
+    it signs a statement that names the task, the agent and the resulting commit. Each commit and its files
+    must match that statement. This needs no store and no network. The trusted keys are this machine's and
+    those in the git setting `tessera.trustedKey`. Exits 1 if a commit does not match or has no statement.
 
     \b
     Example:
@@ -89,7 +91,9 @@ def verify(
         from tessera.cli.maintenance import provenance
 
         if roots:
-            raise click.UsageError("--root checks the store: leave out COMMIT")
+            raise click.UsageError(
+                "--root cannot be combined with COMMIT: it applies only to checking the store"
+            )
         source = click.get_current_context().get_parameter_source("url")
         compares = receipts or source is click.core.ParameterSource.COMMANDLINE
         is_ok = provenance.verify(commit, keys, url if compares else None, emit)

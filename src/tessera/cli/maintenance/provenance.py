@@ -29,10 +29,13 @@ _METHODS = {
 @click.option("--rotate", is_flag=True, help="Replace the key. This machine still trusts its earlier keys.")
 @options.prints
 def signing_key(emit: options.Body, rotate: bool) -> None:
-    """Print the public key with which this machine signs landings.
+    """Print the public key that verifies this machine's merges.
 
-    The key is created on first use. To trust it in another clone, run `git config --add tessera.trustedKey
-    KEY` there, or pass it to `tessera verify --trust`.
+    When Tessera merges an agent's branch, it signs a record of the merge with this machine's private key.
+    `tessera verify COMMIT` checks that signature with the public key.
+
+    The key pair is created on first use. To trust the key in another clone, run `git config --add
+    tessera.trustedKey KEY` there, or pass it to `tessera verify --trust`.
 
     \b
     Example:
@@ -48,7 +51,10 @@ def signing_key(emit: options.Body, rotate: bool) -> None:
 
 
 def verify(revision: str, keys: Sequence[str], url: str | None, emit: options.Body) -> bool:
-    """Verify a commit or a range, print the result, and return True if every commit has passed."""
+    """Check the signed merge records of the commits in `revision`, and print the result.
+
+    Return True if every commit passed. If `url` is given, also compare the records with that store.
+    """
     from tessera.swarm.attestation import verification
 
     with nullcontext() if url is None else options.opened(url, None, makes=False) as store:

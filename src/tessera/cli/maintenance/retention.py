@@ -108,7 +108,7 @@ def set_(
             if not yes:
                 click.confirm("Set the retention period?", abort=True, err=True)
     elif dry_run:
-        raise click.UsageError(f"--dry-run needs a number of days: {FOREVER!r} removes nothing")
+        raise click.UsageError(f"--dry-run has nothing to preview, because {FOREVER!r} keeps all data")
     emit(store.set_retention(what, name, days))
 
 
@@ -144,7 +144,9 @@ def root(store: Tessera) -> None:
     """
     signed_root = store.retention().signed_root
     if signed_root is None:
-        raise click.ClickException("there is no signed root yet, because retention has not removed any tasks")
+        raise click.ClickException(
+            "there is no signed root yet: it is created when retention first removes a task"
+        )
     click.echo(signed_root, nl=False)
 
 
@@ -160,9 +162,11 @@ def root(store: Tessera) -> None:
 @options.prints
 @options.takes_store
 def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -> None:
-    """Show the receipts of a removed task, with their proofs.
+    """Show proof that a deleted task's results were recorded.
 
-    The --json output can be checked offline with a script from `tessera retention verifier`.
+    When retention removes a task, the task's receipts (hashes of its results) are kept in a signed Merkle
+    tree. This command prints each receipt with a proof that it is in the tree. The --json output can be
+    checked offline with the script from `tessera retention verifier`.
 
     \b
     Example:
@@ -191,7 +195,8 @@ def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -
 def verifier(language: str) -> None:
     """Print a standalone script that checks a proof.
 
-    The script is a single file and does not need Tessera.
+    The script checks the output of `tessera retention proof --json`. It is a single file and does not need
+    Tessera.
 
     \b
     Example:

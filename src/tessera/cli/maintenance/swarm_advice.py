@@ -1,4 +1,4 @@
-"""The findings of `tessera doctor` about the current repository's `swarm.toml`, sandbox and tasks."""
+"""The checks that `tessera doctor` runs on a repository's `swarm.toml`, sandbox and blocked tasks."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ _BLOCKAGES_MAX: Final = 5
 
 
 def added_to(diagnosis: Diagnosis, url: str, directory: Path) -> Diagnosis:
-    """Extend the diagnosis of a store with the findings for a directory with a `swarm.toml`."""
+    """Return `diagnosis` extended with checks of the coding-agent setup in `directory`.
+
+    The checks cover `swarm.toml`, the sandbox and blocked tasks.
+    """
     advice = list(diagnosis.advice)
     try:
         checkout = Checkout(directory)
@@ -50,7 +53,7 @@ def added_to(diagnosis: Diagnosis, url: str, directory: Path) -> Diagnosis:
 
 
 def _of_blocked_tasks(url: str, queues: list[str]) -> list[Advice]:
-    """Report each distinct problem that blocks a task."""
+    """Return a `tessera doctor` finding for each distinct problem that blocks tasks in `queues`."""
     problems: dict[str, Advice] = {}
     with suppress(TesseraError), tessera.open(url) as store:
         existing = sorted({*queues, *map(queue_for, queues)} & {known.name for known in store.queues()})
@@ -65,7 +68,10 @@ def _of_blocked_tasks(url: str, queues: list[str]) -> list[Advice]:
 
 
 def _of_sandbox(checkout: Checkout, settings: config.Sandbox | None) -> list[Advice]:
-    """Return what the sandbox would enforce if `tessera up` ran in a checkout."""
+    """Return `tessera doctor` findings that describe how agents in `checkout` would be sandboxed.
+
+    If `settings` is None, use the sandbox settings that the repository last ran with.
+    """
     try:
         if settings is None and (state := state_directory.find(checkout)):
             settings = choice.last_used(state)

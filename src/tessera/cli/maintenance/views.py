@@ -18,7 +18,7 @@ REPAIR_HINT: Final = (
 
 @view
 def verified(response: models.Verified) -> Renderable:
-    """Show a table of the checks, followed by their findings."""
+    """Show the result of `tessera verify`: a table of checks, followed by the problems found."""
     rows = ((check.name, check.looked_at, check.wrong) for check in response.checks)
     table = text_layout.table("check, checked, problems", rows, none="Nothing was checked.")
     if response.ok:

@@ -7,8 +7,9 @@ from tessera.core.errors import TesseraError, Unauthorized, Unavailable
 
 
 def find_problem(url: str, key: str | None) -> str | None:
-    """Check the store and the API key. Return a description of the problem and its fix, or None if both
-    work.
+    """Check that the store is reachable and the API key is valid.
+
+    Return a description of the problem and its fix, or None if there is no problem.
     """
     from tessera.app import existing
     from tessera.core.store_urls import is_service

@@ -24,7 +24,7 @@ key_file = click.option(
 
 @click.group()
 def mcp() -> None:
-    """Give an agent the worker tools over MCP.
+    """Give an agent MCP tools for claiming and submitting tasks.
 
     \b
     Example:

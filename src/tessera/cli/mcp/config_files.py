@@ -66,7 +66,7 @@ def entry(client: str, url: str, key_file: str | None) -> Entry:
 
 
 def text_with(client: str, path: Path, name: str, entry: Entry | None) -> str:
-    """Add or replace the server called `name` in a configuration file, and return the new text.
+    """Return the text of the configuration file `path` with the MCP server `name` set to `entry`.
 
     The file itself is not written. If `entry` is None, the server is removed. Everything else is preserved.
     Raise `InvalidRequest` if the file cannot be edited safely.
@@ -85,7 +85,10 @@ def _claude(path: Path, name: str, entry: Entry | None) -> str:
 
 
 def _codex(path: Path, name: str, entry: Entry | None) -> str:
-    """Edit Codex's TOML as text to preserve comments, then parse the result to verify the edit."""
+    """Return the text of Codex's TOML configuration with the MCP server `name` set to `entry`.
+
+    The TOML is edited as text to preserve comments, and then parsed to verify the edit.
+    """
     text = text_of(path)
     after = _with(_toml(text, path), _TABLE, name, entry, path)
     if after == _toml(text, path):

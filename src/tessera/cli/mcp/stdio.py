@@ -1,4 +1,4 @@
-"""Serve the MCP tools over stdio, on a local store or as a bridge to a service.
+"""Serve the MCP tools over stdio, backed by a local store or a remote service.
 
 MCP clients allow a server only a few seconds to start, and many servers may be starting at the same time. To
 start quickly, the server does not import or open the store until the first tool call.
@@ -24,7 +24,11 @@ log = logging.getLogger("tessera.mcp")
 
 
 def serve(url: str, key: str | None, form: tool_server.Form, *, held: bool = False) -> None:
-    """Serve a tool set until stdin is closed. With `held`, the limits in `held_tools` apply."""
+    """Serve the MCP tools in `form` over stdin and stdout, until stdin is closed.
+
+    Set `held` if a worker has already claimed a task for the agent. The tools that claim tasks, submit
+    results and answer questions are then omitted.
+    """
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     asyncio.run(_serve(url, key, form, held))
 

@@ -19,7 +19,7 @@ COMMANDS: Final[Headings] = {
     },
     "Ledgers": {
         "sent": ("message.mail", "List the messages that an agent has sent."),
-        "verify": ("message.maintenance", "Verify the sent ledger of one agent or all agents."),
+        "verify": ("message.maintenance", "Check agents' records of sent messages for damage."),
         "abandon": ("message.maintenance", "Abandon an interrupted send whose recipient is gone."),
     },
     "Agents": {

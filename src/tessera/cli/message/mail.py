@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 @click.option("--subject", metavar="TEXT", help="Subject line.")
 @click.option("--in-reply-to", metavar="FILENAME", help="Message that this one replies to.")
 @click.option("--tags", metavar="A,B", help="Comma-separated tags.")
-@click.option("--wake", is_flag=True, help="Also send a wake to the endpoint named after the recipient.")
+@click.option("--wake", is_flag=True, help="Also send a wake-up prompt to the recipient's running session.")
 @options.idempotency_key
 @options.acting
 @options.takes_catalog
@@ -37,8 +37,9 @@ def send(
 ) -> None:
     """Send a message.
 
-    Prints the message's filename once it is delivered and recorded in the sender's ledger. With --wake, the
-    recipient is also notified through `tessera wake`. The message is sent even if the wake fails.
+    Prints the message's filename once it is delivered and recorded in the sender's sent-message ledger. With
+    --wake, the recipient's running session also gets a prompt through `tessera wake`. The message is sent
+    even if that prompt fails.
 
     \b
     Example:

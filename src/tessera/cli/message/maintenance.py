@@ -1,6 +1,4 @@
-"""Commands that maintain the mail directory (the catalog): `verify`, `abandon`, `agents` and
-`migrate-ids`.
-"""
+"""The `tessera message` subcommands `verify`, `abandon`, `agents` and `migrate-ids`."""
 
 from __future__ import annotations
 
@@ -22,7 +20,7 @@ bus_address = click.argument("bus_address", metavar="HOST.ADDRESS")
 @options.about
 @options.takes_catalog
 def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
-    """Verify the ledger of one agent or all agents.
+    """Verify the sent-message ledger of one agent or all agents.
 
     An agent's ledger records the messages it has sent. Exits 1 if a ledger is damaged.
 
@@ -78,8 +76,8 @@ def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
 def migrate_ids(mail: Mail, emit: Any) -> None:
     """Assign a permanent id to each agent that lacks one.
 
-    The id is HOST.IDENTITY. If a retired agent and an active agent would get the same id, the retired agent
-    gets a new UUIDv7 instead.
+    The id is built from the agent's host and original name, as in dev3.builder. If a retired agent and an
+    active agent would get the same id, the retired agent gets a new UUIDv7 instead.
 
     \b
     Example:
@@ -164,9 +162,10 @@ def show(mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str |
 @bus_address
 @options.takes_catalog
 def move(mail: Mail, emit: Any, address: str, bus_address: str) -> None:
-    """Change an agent's address within its host.
+    """Change an agent's address.
 
-    The agent keeps its id, mail and history.
+    An address starts with a host name, such as `dev3` in `dev3.builder`. The new address must have the same
+    host. The agent keeps its id, mail and history.
 
     \b
     Example:

@@ -90,7 +90,8 @@ def _default_catalog() -> str:
 def actor(as_: str | None) -> str:
     """Return the agent on whose behalf the command runs.
 
-    This is the address in `--as` or TESSERA_AGENT. If neither is set, it is the agent id in ST_AGENT.
+    This is the address given by `--as` or TESSERA_AGENT. The fallback is the environment variable ST_AGENT,
+    which holds an agent's id instead of its address.
     """
     if as_:
         return as_
@@ -123,7 +124,7 @@ def subject_and_file(names: tuple[str, ...], id_: str | None, as_: str | None) -
 
 
 def agent_id(text: str) -> AgentId:
-    """Wrap a string in `AgentId`. The import is deferred until this function is called."""
+    """Mark `text` as an agent's id, so that it is not looked up as an address."""
     from tessera.messages import AgentId
 
     return AgentId(text)
@@ -143,7 +144,7 @@ def body_text(message: str | None) -> str:
     except TooLong as error:
         raise InvalidRequest(f"body: larger than {MESSAGE_BODY_BYTES_MAX:,} bytes") from error
     except NotText as error:
-        raise click.UsageError(f"the body on standard input is {error}") from error
+        raise click.UsageError(f"cannot read the message body from standard input: {error}") from error
     if not text:
         raise click.UsageError("standard input is empty: pass -m '' to send an empty message")
     return text

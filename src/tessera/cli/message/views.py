@@ -13,13 +13,19 @@ NO_SUBJECT = "(no subject)"
 
 
 def certain_count(history: json_rows.SentMessages) -> int:
-    """Return the number of sent messages, or raise `IncompleteCoverage` if the history is incomplete."""
+    """Return the number of messages that an agent has sent.
+
+    Raise `IncompleteCoverage` if the number is uncertain, because the agent has no sent-message ledger or a
+    send is unfinished.
+    """
     if isinstance(history.coverage, json_rows.Unavailable):
-        raise IncompleteCoverage("cannot count sent messages: this agent has no ledger")
+        raise IncompleteCoverage(
+            "cannot count sent messages: this agent has no ledger (record of sent messages)"
+        )
     if isinstance(history.coverage, json_rows.Partial):
         raise IncompleteCoverage(
-            "cannot count sent messages while a send is unfinished: "
-            f"sent-message coverage is partial ({history.coverage.pending} pending)"
+            "cannot count sent messages while a send is running or interrupted "
+            f"({history.coverage.pending} pending): try again, or omit --count to list the completed ones"
         )
     return len(history.messages)
 

@@ -13,10 +13,10 @@ from tessera.core.safe_text import visible
 
 
 def notify(recipient: str, sender: str, filename: str, subject: str | None) -> None:
-    """Tell the recipient about new mail by sending it a wake (a prompt).
+    """Tell the recipient about new mail by sending a wake-up prompt to its running session.
 
-    The wake goes to the live endpoint that has the recipient's name. If that fails, only print a warning to
-    stderr.
+    The session must be registered with the wake service under the name `recipient`. If the prompt cannot be
+    sent, print a warning to stderr instead of raising an error.
     """
     from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
@@ -39,8 +39,8 @@ def _endpoint(client: Any, recipient: str) -> dict[str, Any]:
     if len(named) != 1:
         number = "no live endpoint is" if not named else f"{len(named)} live endpoints are"
         raise LookupError(
-            f"{number} named {recipient}: exactly one is needed "
-            f"(to add one, run `tessera wake attach --name {recipient} …`)"
+            f"{number} named {recipient}, but --wake needs exactly one agent session with that name "
+            f"(to register one, run `tessera wake attach --name {recipient} …`)"
         )
     return named[0]
 

@@ -28,7 +28,7 @@ class RuleShown(Struct, frozen=True):
 
 
 class RulesShown(Struct, frozen=True):
-    """The rules and channel destinations of a rules file, without secrets."""
+    """The printable content of an alert rules file: its rules and channels, without secrets."""
 
     rules: list[RuleShown]
     channels: dict[str, str]

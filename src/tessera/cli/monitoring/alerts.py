@@ -16,7 +16,7 @@ Command = Callable[..., None]
 
 
 def takes_file(command: Command) -> Command:
-    """Add the `--alerts` option, which names the rules file as it does for `tessera serve`."""
+    """Add the required `--alerts FILE` option, the path of the alert rules file, to a command."""
     return click.option(
         "--alerts",
         "file",

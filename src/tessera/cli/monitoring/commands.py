@@ -1,4 +1,4 @@
-"""Commands about the whole store: counts, health, events, overdue work, workers and costs."""
+"""The `counts`, `health`, `events`, `reap`, `workers` and `costs` commands."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ def counts(store: Tessera, emit: Any, recount: bool) -> None:
 
 
 def _mention_delayed(store: Tessera) -> None:
-    """Print a hint for each queue whose ready tasks are all waiting for a retry, a delay or a limit."""
+    """Print a hint for each queue that has tasks in the `ready` state, none of which can start yet.
+
+    A retry backoff, a delay or a limit can keep a ready task from being claimed.
+    """
     for name, queue in store.health().queues.items():
         if queue.ready and queue.oldest_ready_age_seconds is None:
             why = "each waits for a retry, a delay or a limit"
@@ -50,8 +53,9 @@ def _mention_delayed(store: Tessera) -> None:
 @options.prints
 @options.takes_store
 def health(store: Tessera, emit: Any) -> None:
-    """Check the database and show overdue work.
+    """Check the database and show the state of each queue.
 
+    For each queue, shows the task counts, the age of the oldest ready task and the number of expired leases.
     Exits 1 if the database is unhealthy.
 
     \b
@@ -105,7 +109,9 @@ def _follow(store: Tessera, emit: Any, after: int, limit: int) -> None:
 @options.prints
 @options.takes_store
 def reap(store: Tessera, emit: Any) -> None:
-    """Process overdue work now: expired leases, due retries and parked tasks that have timed out.
+    """Process expired leases, due retries and timeouts now.
+
+    A running service or worker does this automatically.
 
     \b
     Example:

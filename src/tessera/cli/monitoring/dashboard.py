@@ -115,7 +115,8 @@ class Dashboard(Struct, frozen=True):
 def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | None = None) -> Dashboard:
     """Build the dashboard from a store. If `root` is given, include that repository's live agent sessions.
 
-    A caller that refreshes the dashboard passes the same `monitor` each time.
+    `monitor` finds tasks that are blocked by a failed dependency. It caches its results, so a caller that
+    refreshes the dashboard should pass the same instance each time.
     """
     counts, queues = store.counts(), store.queues()
     now_us = instant_us(counts.as_of)
@@ -192,7 +193,11 @@ def _killed(root: Path | None) -> Iterator[Row]:
 
 
 def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.Question], bool]:
-    """Return the questions to answer, the questions of blocked tasks, and True if there are more."""
+    """Return the open questions as `(ordinary, blockers, has_more)`.
+
+    `ordinary` questions need an answer from a person. `blockers` only record that a problem, such as a failed
+    dependency, is holding up a task. `has_more` is True if some open questions were not read.
+    """
     page = store.questions(open=True, limit=ROWS_MAX)
     found, has_more = page.questions, page.next is not None
     if has_more and any(map(blockers.kind_of, found)):  # one problem can block many tasks
@@ -217,7 +222,8 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
 def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
     """Yield one row for each kind of problem that blocks tasks in a queue.
 
-    Tasks resume by themselves, so the row offers an answer only where it has an effect.
+    A blocked task resumes automatically once the problem is fixed, so most rows cannot be answered. The
+    exception is a check that already fails on the target branch, where the user's answer has an effect.
     """
     groups: dict[tuple[str, blockers.Kind | None], list[models.Question]] = {}
     for question in questions:

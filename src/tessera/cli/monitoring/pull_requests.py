@@ -20,7 +20,11 @@ _BUSY_MAX: Final = 50  # per queue and state; each needs its own requests
 def open_pull_requests(
     store: Tessera, totals: Mapping[str, models.QueueCounts]
 ) -> Iterator[tuple[models.TaskView, state.Link]]:
-    """Yield each open pull request once, with the landing or the rework that deals with it."""
+    """Yield each open pull request once, as `(task, link)`.
+
+    `task` is the task that currently handles the pull request: a merge task, or a task in which the agent
+    makes requested changes.
+    """
     seen = set()
     for name in totals:
         if name.endswith(landings.QUEUE_SUFFIX):
@@ -31,7 +35,10 @@ def open_pull_requests(
 
 
 def user_task_id(task: models.TaskView) -> str:
-    """Return the id of the user's task to which a landing or rework belongs, also after a retry."""
+    """Return the id of the task that the user originally enqueued.
+
+    `task` is one of its follow-ups: a merge task, a retry, or a task to make requested changes.
+    """
     if task.kind == landings.KIND:
         return landings.original_id(task.brief["task"])
     return landings.attempts_of(task)[0]
@@ -58,5 +65,9 @@ def _links(
 
 
 def _may_have_one(landing: models.TaskView) -> bool:
-    """Return False for a task's first landing until it is claimed."""
+    """Return True if the merge task `landing` may already have a pull request.
+
+    A pull request is opened only after a merge task has been claimed. So there may be one if this merge task
+    has had an attempt, or if it follows an earlier merge task for the same work.
+    """
     return bool(landing.attempts or landing.requeued_from or user_task_id(landing) != landing.brief["task"])

@@ -71,7 +71,10 @@ def _day_before(time: str) -> str:
 
 
 def _count_history(store: Tessera, progress: float) -> bool:
-    """Count some history. Return False if that is left to a service or an administrator."""
+    """Add a batch of unprocessed past events to the store's statistics, and print the progress.
+
+    Return False if the caller is not allowed to update the statistics.
+    """
     try:
         more = store.update_statistics().more
     except (Forbidden, InvalidRequest, ScopeDenied):
@@ -127,7 +130,7 @@ def _attempts(totals: models.Totals) -> tuple[object, ...]:
 
 
 def _by_time(answer: models.Statistics) -> Renderable:
-    """Build a table of the buckets in which something happened."""
+    """Build a table with one row per time interval, omitting intervals without activity."""
     total = answer.total
     rows = [
         (

@@ -101,7 +101,7 @@ class LiveView:
 
     @property
     def _session(self) -> str:
-        """What the `o` key opens: the selected row's session name, or else its task id.
+        """The session name or task id that the `o` (open) key acts on in the selected row.
 
         The string is empty if there is nothing to open.
         """
@@ -132,12 +132,11 @@ class LiveView:
         self._due_us = now_us + max(REFRESH_US, BACKOFF_FACTOR * (now_us - began_us))
 
     def _keep_selection(self) -> None:
-        """Keep the same row selected after a refresh.
+        """Choose the selected row after a refresh. Normally the same row stays selected.
 
-        If that row is gone, select the row that is now in its place. If the user is viewing the row's
-        details, keep them open instead.
-
-        Until the user moves the selection, it jumps to a new question when one appears.
+        If the selected row is gone, the row now at its position is selected, unless the old row's details are
+        open. A row with a question is selected automatically, unless the user has moved the selection or is
+        already on a question or a failed task.
         """
         rows, old = self._dashboard.rows, self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]
@@ -208,7 +207,10 @@ class LiveView:
         self._refresh()
 
     def _review(self) -> None:
-        """Open the selected review. Comments that were not sent are kept until another one is opened."""
+        """Open the review screen for the selected row.
+
+        Unsent comments are kept until the user opens a different review.
+        """
         question_id, screen = self._row.question_id, self._review_screen
         if screen is None or screen.pending.question.question_id != question_id:
             pending = lookup.of_question(self._store, self._store.question(question_id))

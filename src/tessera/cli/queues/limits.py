@@ -63,7 +63,8 @@ def define(store: Tessera, emit: Any, queue: str | None, all_queues: bool, **lim
 
     If a resource name ends in `*`, the limits apply to each resource whose name has that prefix.
 
-    With --all-queues, the resource stays shared even without numbers, until you run `tessera limits unshare`.
+    With --all-queues, the resource is shared: its limits and pauses apply to all queues together. It stays
+    shared until you run `tessera limits unshare`, even if you set neither --at-once nor --per-minute.
 
     \b
     Example:
@@ -126,8 +127,8 @@ def show(store: Tessera, emit: Any, queue: str | None, all_queues: bool, **page:
 def pause(store: Tessera, emit: Any, queue: str, seconds: float, **fields: Any) -> None:
     """Stop tasks from starting for a while.
 
-    Use this when a provider responds with "too many requests". A DURATION of 0 ends the pause. The pause of
-    a resource that was defined with --all-queues applies to every queue.
+    Use this when a provider responds with "too many requests". A DURATION of 0 ends the pause. If the
+    resource's limit was defined with --all-queues, the pause applies to every queue.
 
     \b
     Example:

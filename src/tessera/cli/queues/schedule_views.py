@@ -35,7 +35,7 @@ def schedules(answer: models.Schedules) -> Renderable:
 
 
 def _next(entry: models.Schedule) -> str:
-    """Describe when the next task is due. A removed schedule is never due."""
+    """Return the time of a schedule's next run, or "paused" or "never"."""
     if entry.paused:
         return "paused"
     return "never" if entry.next_at is None else text_layout.moment(entry.next_at)

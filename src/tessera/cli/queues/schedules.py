@@ -118,7 +118,7 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
 
 
 def _is_reaped(store: Tessera) -> bool:
-    """Return True if the reaper, the background job that processes overdue work, ran recently."""
+    """Return True if the reaper, the background job that also creates scheduled tasks, ran recently."""
     from tessera.core.timestamps import instant_us
 
     health = store.health()

@@ -1,4 +1,4 @@
-"""`tessera review`: read the diffs that wait for a person, and decide on them."""
+"""`tessera review`: read agents' diffs, then approve, reject or request changes."""
 
 from __future__ import annotations
 
@@ -55,9 +55,9 @@ def _verdict_options(body: Callable[..., None]) -> Callable[..., None]:
 def review() -> None:
     """Approve, reject or request changes to agents' branches.
 
-    With `person = true` under [review] in swarm.toml, a branch waits for your verdict before it lands. A
-    verdict applies to one commit, and cannot come from an agent or from the API key that submitted the work.
-    These commands need only the store, not the repository.
+    With `person = true` under [review] in swarm.toml, a branch waits for your verdict before it is merged. A
+    verdict applies to one commit, and cannot come from an agent or from the API key that submitted the
+    branch. These commands need only the store, not the repository.
 
     \b
     Example:
@@ -72,7 +72,7 @@ def review() -> None:
 @options.prints
 @options.takes_store
 def list_reviews(store: Tessera, emit: Any, queue: str | None) -> None:
-    """List the branches that wait for a review.
+    """List the branches that are waiting for review.
 
     \b
     Example:
@@ -88,7 +88,7 @@ def list_reviews(store: Tessera, emit: Any, queue: str | None) -> None:
 @options.prints
 @options.takes_store
 def show(store: Tessera, emit: Any, task_id: str) -> None:
-    """Show the diff that would land.
+    """Show the diff that is waiting for review.
 
     \b
     Example:
@@ -105,7 +105,7 @@ def show(store: Tessera, emit: Any, task_id: str) -> None:
 @options.prints
 @options.takes_store
 def approve(store: Tessera, emit: Any, **given: Any) -> None:
-    """Let a task's commit land.
+    """Approve a task's commit, so that it can be merged.
 
     \b
     Example:
@@ -133,7 +133,7 @@ def request_changes(store: Tessera, emit: Any, **given: Any) -> None:
 @options.prints
 @options.takes_store
 def reject(store: Tessera, emit: Any, **given: Any) -> None:
-    """End a task without landing it. Its branch is kept.
+    """End a task without merging its branch. The branch is kept.
 
     \b
     Example:

@@ -1,4 +1,7 @@
-"""Find the reviews that wait for a person, and decide on them. Only the store is needed."""
+"""Find the branches that are waiting for a person's review, and record the person's verdict.
+
+Reviews and their diffs are kept in the store, so no git repository is needed.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ COMMIT_CHARS_MIN: Final = 7
 
 
 class Entry(Struct, frozen=True):
-    """A review that waits for a person."""
+    """A row of `tessera review list`: one branch that is waiting for a person's review."""
 
     task_id: str  # of the user's task
     question_id: str
@@ -33,13 +36,13 @@ class Entry(Struct, frozen=True):
 
 
 class Entries(Struct, frozen=True):
-    """All reviews that wait for a person, oldest first."""
+    """All branches that are waiting for a person's review, oldest first."""
 
     reviews: list[Entry]
 
 
 class Decided(Struct, frozen=True):
-    """A person's verdict, as the store has recorded it."""
+    """The verdict that a person gave on a reviewed commit."""
 
     task_id: str
     commit: str
@@ -49,18 +52,25 @@ class Decided(Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Pending:
-    """A review with its open question."""
+    """A review that is waiting for a person's verdict.
+
+    A review is requested by asking a question in the store. The answer to `question` is the verdict.
+    """
 
     question: Question
     review: Review
 
     @property
     def task_id(self) -> str:
-        """The id of the user's task."""
+        """The id of the originally enqueued task whose branch is under review."""
         return self.review.authors[0]
 
     def require_commit(self, commit: str | None) -> None:
-        """Raise an error unless `commit` is under review. It may be None only for a task's first one."""
+        """Raise an error unless `commit` identifies the commit that is under review.
+
+        `commit` may be None in a task's first review. In later reviews it is required, because the user may
+        have read an older commit.
+        """
         review, show = self.review, questions.command_for(self.task_id)
         if commit is None:
             if review.is_repeat:
@@ -72,17 +82,21 @@ class Pending:
             raise InvalidRequest(f"--commit needs at least {COMMIT_CHARS_MIN} characters of the commit's id")
         elif not review.commit.startswith(commit.lower()):
             raise InvalidState(
-                f"{commit} is not the commit that waits for a review. To read that one: {show}"
+                f"{commit} is not the commit that waits for a review. To see the current commit: {show}"
             )
 
     def decide(self, store: Tessera, verdict: Verdict) -> Decided:
-        """Answer the question. The store refuses the author, and a review that was already decided."""
+        """Record `verdict` in the store as the answer to the review's question.
+
+        The store raises an error if the caller submitted the commit under review, or if the review already
+        has a verdict.
+        """
         store.answer(self.question.question_id, questions.answer_for(self.review, verdict))
         return Decided(self.task_id, self.review.commit, self.review.title, verdict)
 
 
 def waiting(store: Tessera, queue: str | None = None) -> Entries:
-    """List the reviews that wait for a person, in one queue of tasks or in all."""
+    """List the branches that are waiting for a person's review, optionally only those of `queue`."""
     if queue is not None and not queue.endswith(landing_tasks.QUEUE_SUFFIX):
         queue = landing_tasks.queue_for(queue)
     return Entries(
@@ -102,7 +116,11 @@ def waiting(store: Tessera, queue: str | None = None) -> Entries:
 
 
 def of_task(store: Tessera, task_id: str) -> Pending:
-    """Return the review of a task, or of its landing or send-back. Raise `NotFound` if none waits."""
+    """Return the pending review of a task's branch. Raise `NotFound` if there is none.
+
+    `task_id` may be the original task or one of its follow-ups: a merge task, or a task to make requested
+    changes.
+    """
     ids = {task_id, landing_tasks.original_id(task_id)}
     for given in list(ids):
         with suppress(Forbidden, NotFound):  # the key may cover only the landings
@@ -115,7 +133,10 @@ def of_task(store: Tessera, task_id: str) -> Pending:
 
 
 def of_question(store: Tessera, asked: Question) -> Pending:
-    """Return the review that a question is about. Raise `NotFound` if its diff has been replaced."""
+    """Return the review that the question `asked` requests a verdict on.
+
+    Raise `NotFound` if a newer diff has replaced that review.
+    """
     review = review_in(store.handover(asked.task_id).checkpoint)
     if review is None or questions.schema_for(review) != asked.answer_schema:
         raise NotFound("this review no longer exists. To list the current ones: tessera review list")

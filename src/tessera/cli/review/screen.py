@@ -29,7 +29,7 @@ _CURSOR: Final = "> "
 
 
 class ReviewScreen:
-    """One open review, with the comments that the user has written but not yet sent."""
+    """The interactive screen for one review. It keeps the user's line comments until they are sent."""
 
     def __init__(self, store: Tessera, pending: Pending, console: Console) -> None:
         self.pending = pending
@@ -55,7 +55,10 @@ class ReviewScreen:
         return ""
 
     def _watch(self) -> str:
-        """Scroll until a key needs the terminal's normal screen, and return that key. Return "" to leave."""
+        """Show the diff and handle scrolling until the user presses a comment or verdict key.
+
+        Return that key, so that the caller can prompt for text. Return "" if the user closes the review.
+        """
         with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
             size, is_drawn = None, False
             while True:

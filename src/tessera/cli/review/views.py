@@ -1,4 +1,4 @@
-"""Lay out a review as lines: the facts, the reviewer agent's verdict, and the diff with its comments."""
+"""Format a review for the terminal: its summary, the reviewer agent's verdict and the diff."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Row(NamedTuple):
 
 
 def rows(review: Review, drafts: Sequence[Comment] = ()) -> Iterator[Row]:
-    """Yield all lines of a review. `drafts` are the user's own comments."""
+    """Yield the lines that display `review`. `drafts` are the user's unsent line comments."""
     diff, verdict = review.diff, review.verdict
     yield from _text(display.one_line(review.title), "bold")
     yield from _text(f"{review.branch} into {review.into}, commit {review.short_commit}, {diff.size}")

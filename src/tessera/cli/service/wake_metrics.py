@@ -1,4 +1,7 @@
-"""Metrics of the current user's wake service, for the HTTP service's `/metrics`."""
+"""Prometheus metrics for the wake service, which delivers prompts to idle agents.
+
+`tessera serve` includes them at `/metrics`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Views of batch operations and model jobs."""
+"""Terminal output for the batch commands and for LLM call records."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def _outcome_cells(result: models.Receipt | TesseraError) -> tuple[str, str | No
 
 @view
 def job(answer: models.Job) -> Renderable:
-    """Render one job as a table."""
+    """Render one LLM call record as a table."""
     return jobs(models.Jobs([answer], next=None))
 
 
@@ -95,7 +95,7 @@ def _dollars(cost: float | None) -> float | None:
 
 @view
 def jobs(answer: models.Jobs) -> Renderable:
-    """Render a row for each job."""
+    """Render a row for each LLM call record."""
     rows = (
         (
             entry.job_id,

@@ -100,9 +100,10 @@ def enqueue_batch(
 
     Up to 1,000 tasks are stored atomically. Larger files are stored in batches.
 
-    FILE can also be a plan that `tessera up` reads, such as a Markdown checklist or a Jira export. It needs
-    --queue. Each open item becomes a task with its dependencies and the brief {"do": TEXT}. The brief also
-    keeps an export's fields. With --kind, GitHub issues are read as `records`: each is a brief, unchanged.
+    FILE can also be a plan in any format that `tessera up` reads, such as a Markdown checklist or a Jira
+    export. A plan requires --queue. Each open item becomes a task with its dependencies and the brief {"do":
+    TEXT}, plus any fields from the export. One exception: if you pass --kind with a list of GitHub issues,
+    each issue becomes a task's brief unchanged.
 
     \b
     Example:
@@ -284,7 +285,7 @@ def _read(file: TaskFile) -> Iterator[FileTask]:
 
 @contextmanager
 def _as_usage_error() -> Iterator[None]:
-    """Report an unreadable file as a usage error."""
+    """Turn a decoding or parsing error in the `with` block into a usage error about FILE."""
     try:
         yield
     except NotText as error:

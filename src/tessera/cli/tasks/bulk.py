@@ -50,10 +50,12 @@ requeue_options = options.combined(
 def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool, **selection: Any) -> None:
     """Run failed tasks again.
 
-    Pass task ids or the name of one queue, or use the filters. Without any of these, the command requeues
-    every dead task that has not been requeued or dismissed. `--state cancelled` selects cancelled tasks
-    instead. Each task is replaced by a successor, which is a new task with a new id. In a terminal, the
-    command asks for confirmation unless you name tasks.
+    Pass task ids or the name of one queue, or use the filters. Without any of these, the command retries
+    every dead (permanently failed) task that has not been retried or dismissed. `--state cancelled` selects
+    cancelled tasks instead.
+
+    Retrying requeues a task: a new task with a new id replaces it. In a terminal, the command asks for
+    confirmation unless you name tasks.
 
     `tessera retry` exits 1 if a task that you named was skipped.
 
@@ -92,8 +94,8 @@ def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool
 def cancel_many(store: Tessera, emit: Any, reason: str, **selection: Any) -> None:
     """Cancel tasks by id or by filter.
 
-    Their unfinished descendants are cancelled too. Without --state, the filters match every unfinished task.
-    In a terminal, it asks for confirmation unless you name tasks.
+    Their unfinished child tasks are cancelled too, at any depth. Without --state, the filters match every
+    unfinished task. In a terminal, the command asks for confirmation unless you name tasks.
 
     \b
     Example:
@@ -109,8 +111,8 @@ def cancel_many(store: Tessera, emit: Any, reason: str, **selection: Any) -> Non
 def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
     """Mark dead tasks as needing no attention.
 
-    They stay dead, but `tessera failures` no longer lists them. In a terminal, it asks for confirmation
-    unless you name tasks.
+    The tasks stay dead (permanently failed), but `tessera failures` no longer lists them. In a terminal, the
+    command asks for confirmation unless you name tasks.
 
     \b
     Example:
@@ -172,7 +174,7 @@ def undo(store: Tessera, emit: Any, change_id: str) -> None:
 
     Undoing a requeue cancels the new tasks, unless a worker has claimed them. Undoing a cancel requeues the
     tasks under new ids. Undoing a dismiss makes the tasks count as failures again. Undoing an edit restores
-    the previous values. The change must still be in the event log, from which retention can remove it.
+    the previous values. A change cannot be undone after retention has deleted its events from the event log.
 
     \b
     Example:

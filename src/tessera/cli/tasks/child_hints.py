@@ -1,4 +1,4 @@
-"""Advice about a task's children, for commands that were given the parent."""
+"""Print hints about a parent task's children after `tessera logs` or `tessera retry`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ IDS_SHOWN: Final = 20
 
 
 def hint_at_children(store: Tessera, task_id: str) -> None:
-    """Print the states of a task's children, and how to retry the dead ones if the task still waits."""
+    """Print how many of a task's children are in each state.
+
+    If the task is still waiting and some children have failed, also print the command that retries them.
+    """
     if options.wants_json():
         return
     states: Counter[str] = Counter()

@@ -194,7 +194,9 @@ def handover(store: Tessera, emit: Any, task_id: str) -> None:
 @options.prints
 @options.takes_store
 def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
-    """Show a task's state, lease, brief and next steps.
+    """Show a task's state, lease and input.
+
+    The output also suggests commands to run next.
 
     \b
     Example:
@@ -297,7 +299,7 @@ def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool
 @options.prints
 @options.takes_store
 def cancel(store: Tessera, emit: Any, task_id: str, reason: str) -> None:
-    """Cancel a task and its unfinished descendants.
+    """Cancel a task and its unfinished child tasks, at any depth.
 
     \b
     Example:
@@ -312,11 +314,13 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str) -> None:
 @options.prints
 @options.takes_store
 def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
-    """Run a dead task again, and print the new task's id.
+    """Run one failed task again, and print the new task's id.
 
-    A new task, called the successor, replaces the dead task. It inherits the dead task's dependencies,
+    This is the single-task form of `tessera retry`, meant for scripts that need the new id.
+
+    A new task, called the successor, replaces the failed task. It inherits the failed task's dependencies,
     finished children and checkpoint, and any input given with `tessera resume`. Tasks that were still waiting
-    for the dead task wait for the successor instead.
+    for the failed task wait for the successor instead.
 
     \b
     Example:

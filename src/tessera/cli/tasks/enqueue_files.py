@@ -62,7 +62,10 @@ def encode_all(tasks: list[FileTask]) -> list[EncodedTask]:
 
 
 def describe(tasks: Iterable[FileTask], emit: Callable[[Any], None] | None) -> None:
-    """Print each task with its line or row, without storing it. If `emit` is given, pass it all tasks."""
+    """Print the tasks for `--dry-run`, each with its line or row number, without storing them.
+
+    If `emit` is given, the tasks are passed to it as one JSON document instead.
+    """
     from tessera.core.canonical_json import strict_json
 
     if emit is not None:
@@ -73,9 +76,7 @@ def describe(tasks: Iterable[FileTask], emit: Callable[[Any], None] | None) -> N
 
 
 class Sender:
-    """Enqueues batches of tasks. Its errors and warnings say which line or row of the file a task came
-    from.
-    """
+    """Enqueues batches of tasks from a file, adding line or row numbers to errors and warnings."""
 
     def __init__(self, store: Tessera) -> None:
         self._store = store

@@ -67,7 +67,11 @@ class HistoryReader:
         self._incomplete: str | None = None
 
     def read(self, related: Sequence[models.TaskView]) -> tuple[TaskHistory, list[Entry]]:
-        """Return the task's history and the entries of related tasks, without those returned earlier."""
+        """Read the history entries that earlier calls have not returned.
+
+        Return `(history, others)`. `history` covers this task and its requeues. `others` holds the entries
+        for the tasks in `related`, such as this task's merge tasks.
+        """
         own = self._lineage()
         latest, own_ids = own[-1], {task.task_id for task in own}
         tasks = own + [task for task in related if task.task_id not in own_ids]
@@ -179,7 +183,7 @@ def heading(history: TaskHistory) -> Renderable:
 
 
 def entry_text(entry: Entry) -> Renderable:
-    """Show one entry."""
+    """Format one history entry with its time, type, worker and text."""
     text, event = entry.text or "", entry.type.rpartition(" ")[2]
     if event == "done":
         text = shortened(text, _OUTPUT_CHARS)

@@ -29,7 +29,7 @@ POLL_SECONDS: Final = 1.0
     "--all",
     "is_complete",
     is_flag=True,
-    help="With --follow --json, also follow the transcript, landings and rework.",
+    help="With --follow --json, also follow the transcript, merge tasks and requested changes.",
 )
 @click.option("--no-transcript", is_flag=True, help="Leave out prompts, messages, commands and output.")
 @options.prints
@@ -39,9 +39,10 @@ def logs(
 ) -> None:
     """Show a task's attempts, transcript and result.
 
-    Also shows workers, errors, steps, notes, questions and the latest progress, oldest first. A requeue
-    replaces a task with a new one, so the history covers the original task and all its replacements. In a
-    swarm, it also covers the task's landings, and the rework when a landing sends the task back.
+    The output also includes workers, errors, steps, notes, questions and the latest progress, oldest first. A
+    retry with `tessera retry` replaces a task with a new one, so the history covers the original task and all
+    its replacements. For a coding agent's task, it also covers the attempts to merge the branch and any
+    changes that the agent was asked to make.
 
     Claims, retries and expired leases come from the event log. They are missing if retention has removed the
     events, or if you use an API key without the admin scope.

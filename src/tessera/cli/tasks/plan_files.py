@@ -1,4 +1,7 @@
-"""Decide whether the file of `enqueue-batch` is a plan, and enqueue the open items of one that is."""
+"""Plan support for `tessera enqueue-batch`: detect a plan file and enqueue its open items.
+
+A plan is a to-do list, such as a Markdown checklist or an issue tracker's export.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +16,7 @@ from tessera import models
 from tessera.cli.common import options
 from tessera.cli.tasks.task_files import TABLES, TaskFile
 from tessera.core.errors import InvalidRequest
+from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.plans.formats import structured
 from tessera.plans.formats.structured import github, records, tables
 
@@ -32,7 +36,10 @@ _LINE_LIST: Final = re.compile(
 
 
 def is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
-    """Return True if a file is a plan, judging by its name and its beginning."""
+    """Return True if `file` is a plan (such as a Markdown checklist), not a JSON or CSV task file.
+
+    Only the file's name and its beginning are examined.
+    """
     head = file.text.beginning.lstrip()
     if file.name.lower().endswith((".md", ".markdown")):
         return not _has_task_fields(head)
@@ -76,8 +83,8 @@ def enqueue(
     planned = tasks.of(plan, defaults["queue"], defaults.get("kind", "task"))
     if join := next((task for task in planned if task.is_join), None):
         raise InvalidRequest(
-            f"{join.item.place}: {join.item.label} waits for more tasks than a task can depend on. "
-            "Split the plan, or run it with `tessera up`"
+            f"{join.item.place}: {join.item.label} depends on more than {DEPENDENCIES_PER_TASK_MAX} tasks, "
+            "the limit for enqueue-batch. Split the plan, or use `tessera up`, which has no such limit"
         )
     for task in planned:  # workers may rely on an export's fields being in the brief
         task.request["brief"] = {**task.item.record, **task.request["brief"]}
@@ -97,7 +104,10 @@ def enqueue(
 
 
 def _has_task_fields(head: str) -> bool:
-    """Return True if the first object or the header has a queue, a kind or a brief."""
+    """Return True if a file that starts with `head` has a `queue`, `kind` or `brief` field.
+
+    The fields are looked up in the first JSON object or in the CSV header.
+    """
     if head.startswith(("{", "[")):
         return any(
             isinstance(first, dict) and first.keys() & _TASK_FIELDS for first in records.beginning(head)

@@ -61,9 +61,9 @@ def results(
 ) -> None:
     """List or export the worker, output and error of every task in a queue.
 
-    There is one row per task, with its last attempt. In CSV, each output field has its own column, and each
-    brief field has a column named brief.NAME. An output that is not a JSON object goes into the column
-    "output". A requeued task shows the id of its successor.
+    There is one row per task, showing its last attempt. In CSV, each output field has its own column, and
+    each field of the brief (the task's input) has a column named brief.NAME. An output that is not a JSON
+    object goes into the column "output". A requeued task shows the id of the task that replaced it.
 
     CSV is safe to open in a spreadsheet: text that starts with =, +, - or @ gets a leading apostrophe.
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def read(store: Tessera, task_id: str, after: int = 0, *, with_internal: bool = False) -> Steps:
-    """Return all of a task's steps after a cursor, as one page."""
+    """Return a task's recorded steps that come after the cursor `after`, with all pages combined."""
     steps: list[Step] = []
     more = True
     while more:

@@ -22,8 +22,9 @@ if TYPE_CHECKING:
 def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool) -> None:
     """Show a task's steps, with their duration, model, tokens and cost.
 
-    A durable task records the result of each step, so that a retry does not run the step again. With --json,
-    the results are included. A step that a requeue copied from an earlier task is marked as inherited.
+    A step is a call inside a Python task function whose result is recorded, so that a retry does not repeat
+    the call. With --json, the results are included. A step is marked as inherited if it was copied from the
+    failed task that this task replaced.
 
     \b
     Example:

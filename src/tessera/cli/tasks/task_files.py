@@ -42,8 +42,9 @@ class TaskFile:
     ) -> None:
         """Wrap an open file of tasks.
 
-        `defaults` has the values for fields that a task omits. `tessera results` puts an apostrophe before
-        CSV cells that look like formulas. Set `raw` to keep that apostrophe.
+        `defaults` has the values for fields that a task omits. In CSV written by `tessera results`, cells
+        that look like formulas start with an apostrophe. That apostrophe is removed when reading, unless
+        `raw` is set.
         """
         self._raw = raw
         self._defaults = defaults
@@ -56,7 +57,10 @@ class TaskFile:
 
     @property
     def warnings(self) -> list[str]:
-        """What may have been misread in the part of the file that has been read so far."""
+        """Warnings about likely mistakes, such as a task option that ended up in the task's input.
+
+        They cover only the part of the file that has been read so far.
+        """
         names = self._in_briefs if self.table is None else self.table.brief_names
         found = [
             f"{field} goes into the briefs, which only workers read. "
@@ -91,7 +95,10 @@ class TaskFile:
             raise ValueError(f"invalid JSON: {error}") from error
 
     def _examine(self, document: Any, *, is_first: bool) -> None:
-        """Note what `warnings` reports about an object that will become a brief."""
+        """Check one JSON document for likely mistakes, and record them for the `warnings` property.
+
+        The mistakes are a closed GitHub issue, and a file whose only object wraps an array of tasks.
+        """
         is_brief = bool(self._defaults) and isinstance(document, dict) and "brief" not in document
         if is_brief and github.matches(document):
             self._has_closed_issues |= github.is_closed(document)
@@ -117,7 +124,10 @@ class TaskFile:
 
 
 def _with_integer_priority(task: Any) -> Any:
-    """Read `"priority": 5.0` as 5, as pandas writes integers, and translate words such as "high"."""
+    """Return `task` with its priority converted to an integer, if possible.
+
+    This handles words such as "high", and whole floats such as 5.0, which pandas writes in place of 5.
+    """
     priority = task.get("priority") if isinstance(task, dict) else None
     if isinstance(priority, str) and (number := priority_of(priority)) is not None:
         return {**task, "priority": number}

@@ -1,8 +1,8 @@
 """Read tasks from CSV as spreadsheets save it, separated by commas, semicolons, tabs or vertical bars.
 
-The separator is not guessed from the data. Each separator is tried until one yields a header row with `queue`
-and `kind` columns. Cells that go into a task's brief (its input) stay strings, because numbers and dates have
-too many formats to parse reliably.
+The header row determines the separator: it is the first separator that splits the header into `queue` and
+`kind` columns. Cells that go into a task's brief (its input) stay strings, because numbers and dates have too
+many formats to parse reliably.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class Table:
 
     @property
     def brief_names(self) -> list[str]:
-        """The names of the columns that go into the briefs."""
+        """The names of the columns that become fields of each task's `brief` (its input)."""
         return list(dict.fromkeys(column.name for column in self.columns if column.field is None))
 
     def tasks(self) -> Iterator[tuple[int, dict[str, Any]]]:
@@ -126,7 +126,9 @@ class Table:
             raise ValueError(f"row {number}: the {name} cell is empty")
         given = task.get("brief", {})
         if duplicates := given.keys() & brief.keys():
-            raise ValueError(f"row {number}: {min(duplicates)!r} is both a brief field and a column")
+            raise ValueError(
+                f"row {number}: {min(duplicates)!r} is both a column and a key in the `brief`: remove one"
+            )
         return {**task, "brief": {**given, **brief}}
 
 

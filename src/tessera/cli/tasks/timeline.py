@@ -1,4 +1,7 @@
-"""Merge a task's history with its transcript, and with those of its landings and send-backs."""
+"""Build the timeline that `tessera logs` prints: a task's history and transcript, in time order.
+
+The timeline includes follow-up tasks: merge tasks ("landings") and tasks to make requested changes.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ _STYLES: Final = {"command": "bold", "tool": "bold", "thought": "dim", "permissi
 
 
 class Recorded(Struct, frozen=True):
-    """An entry of a transcript. It has all fields of `Entry`, and `type` is its kind."""
+    """A transcript entry in a timeline, such as an agent's message, a command or its output."""
 
     at: str
     task_id: str
@@ -44,7 +47,12 @@ class Recorded(Struct, frozen=True):
 
 
 class Timeline(TaskHistory, frozen=True):
-    """A task's history, with that of its landings and send-backs in `related`, and all their transcripts."""
+    """A task's history, plus the history of its follow-up tasks and the transcripts.
+
+    Attributes:
+        related: The history entries of follow-up tasks: merge tasks and tasks to make requested changes.
+        transcript: The transcript entries of the task and its follow-up tasks.
+    """
 
     related: list[Entry]
     transcript: list[Recorded]
@@ -58,11 +66,12 @@ class Timeline(TaskHistory, frozen=True):
 class TimelineReader:
     """Reads a task's timeline incrementally, with only the new entries on each call.
 
-    With `is_alone`, it reads only the history of the task and its requeues.
+    The timeline covers the task, its requeues and its follow-up tasks, such as merge tasks. With `is_alone`,
+    follow-up tasks, steps and transcripts are left out.
 
     Attributes:
-        running: A task that had not ended at the last `read`, or None if all had.
-        dead: The last task, if it is dead.
+        running: The id of a covered task that was unfinished at the last `read`, or None.
+        dead: The id of a covered task that failed permanently and was not requeued, or None.
     """
 
     def __init__(self, store: Tessera, task_id: str, *, with_transcript: bool, is_alone: bool) -> None:
@@ -103,7 +112,7 @@ class TimelineReader:
         return Timeline(**structs.asdict(history), related=related, transcript=transcript)
 
     def _with_steps(self, history: TaskHistory, task_ids: list[str]) -> TaskHistory:
-        """Add the durable steps that the tasks have recorded since the last call."""
+        """Return `history` with an entry added for each step that `task_ids` recorded since the last call."""
         entries, incomplete = list(history.entries), history.incomplete
         for task_id in (task_id for task_id in task_ids if task_id not in self._complete):
             try:
@@ -120,7 +129,10 @@ class TimelineReader:
         return structs.replace(history, entries=sorted(entries, key=lambda e: e.at), incomplete=incomplete)
 
     def _waiting(self, landing: TaskView) -> Iterator[Entry]:
-        """Yield what a landing's pull request waits for, if that has changed."""
+        """Yield an entry that says what the pull request of the merge task `landing` is waiting for.
+
+        Yield nothing if that has not changed since the last call.
+        """
         if landing.state != "ready" or not landing.not_before:
             return
         from tessera.swarm.pull_requests import state  # deferred: most tasks have no pull request
@@ -143,7 +155,11 @@ class TimelineReader:
 
 
 class Printer:
-    """Formats consecutive entries. A streamed text, and a command's results, get no separate heading."""
+    """Formats timeline entries for the terminal, in order.
+
+    An entry that continues the previous one, such as a command's output, is printed without a new timestamp
+    and label.
+    """
 
     def __init__(self) -> None:
         self._layout = display.Layout()
@@ -152,7 +168,11 @@ class Printer:
         self._released: set[str] = set()  # landings whose next lease only continues the previous one
 
     def texts(self, entries: Iterable[Entry | Recorded], *, is_live: bool = False) -> Iterator[Renderable]:
-        """Yield the text of each entry. With `is_live`, omit progress, which repeats the transcript."""
+        """Yield the formatted text of each entry.
+
+        With `is_live`, progress entries are skipped once a transcript is being shown, because they would
+        repeat its content.
+        """
         for entry in entries:
             if isinstance(entry, Recorded):
                 yield from self._recorded(entry)

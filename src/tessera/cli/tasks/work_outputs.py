@@ -1,4 +1,4 @@
-"""Describe the output of a swarm's task or landing in a sentence."""
+"""Turn the JSON output of a coding agent's task or a merge task into a line of readable text."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ import json
 
 
 def describe(text: str) -> str:
-    """Return what a swarm's JSON output means. Return any other output as it is."""
+    """Summarize the JSON output of a coding or merge task, as in "landed in main as 5d1c0e7b9a3f".
+
+    Return `text` unchanged if it is the output of any other kind of task.
+    """
     match json.loads(text):
         case {"landed": str(commit), "into": str(target), "branch": str(), **rest}:
             through = f", through {url}" if (url := rest.get("pull_request")) else ""

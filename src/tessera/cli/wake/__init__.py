@@ -10,22 +10,22 @@ from tessera.cli.command_table import Headings, Table
 
 COMMANDS: Final[Headings] = {
     "Commands": {
-        "serve": ("wake.serving", "Run the service that delivers wakes."),
-        "attach": ("wake.endpoints", "Register a tmux pane, file or command as an endpoint."),
-        "run": ("wake.endpoints", "Run an agent in a terminal that can receive wakes."),
-        "endpoints": ("wake.queries", "List the endpoints that can receive wakes."),
-        "detach": ("wake.endpoints", "Detach an endpoint, keeping its undelivered wakes."),
-        "send": ("wake.sending", "Send a wake to the agent working in a repository."),
-        "ack": ("wake.sending", "Acknowledge receipt of wakes."),
-        "retry": ("wake.sending", "Retry a failed wake."),
-        "history": ("wake.queries", "List wakes and their delivery status."),
-        "show": ("wake.queries", "Show a wake's text and delivery attempts."),
-        "replay": ("wake.sending", "Resend the wakes in a capture file."),
+        "serve": ("wake.serving", "Run the service that delivers wake-up prompts."),
+        "attach": ("wake.endpoints", "Register a tmux pane, file or command to receive prompts."),
+        "run": ("wake.endpoints", "Run an agent so that it can receive prompts."),
+        "endpoints": ("wake.queries", "List the agent sessions that can receive prompts."),
+        "detach": ("wake.endpoints", "Stop sending prompts to a registered session."),
+        "send": ("wake.sending", "Send a prompt to the agent working in a repository."),
+        "ack": ("wake.sending", "Acknowledge receipt of prompts."),
+        "retry": ("wake.sending", "Retry a prompt that could not be delivered."),
+        "history": ("wake.queries", "List prompts and their delivery status."),
+        "show": ("wake.queries", "Show a prompt's text and delivery attempts."),
+        "replay": ("wake.sending", "Resend the prompts recorded in a log file."),
         "hook": ("wake.hooks", "Forward an agent's hook event from stdin to the service."),
         "install-hooks": ("wake.hooks", "Install or remove wake hooks in an agent's settings."),
-        "mcp": ("wake.hooks", "Run an MCP server for acknowledging wakes."),
+        "mcp": ("wake.hooks", "Run an MCP server for acknowledging prompts."),
         "bridge": ("wake.bridge", "Wake agents when a store's events match your rules."),
-        "doctor": ("wake.serving", "Diagnose problems with wake delivery."),
+        "doctor": ("wake.serving", "Diagnose problems with the delivery of prompts."),
     }
 }
 
@@ -34,8 +34,8 @@ COMMANDS: Final[Headings] = {
 def wake() -> None:
     """Send prompts to running agents and track their delivery.
 
-    A wake is a prompt that starts an idle agent's next turn. An endpoint is an agent session, terminal, file
-    or command that receives wakes.
+    A "wake" is a wake-up prompt, which starts an idle agent's next turn. An "endpoint" is an agent session,
+    terminal, file or command that is registered to receive these prompts.
 
     \b
     Example:

@@ -32,10 +32,10 @@ POLL_SECONDS: Final = 1.0
 @common.takes_socket
 @options.takes_store
 def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, once: bool) -> None:
-    """Wake agents when a store's events match your rules.
+    """Prompt idle agents when a store's events match your rules.
 
-    Each event sends one wake per matching rule. Restarting the bridge does not send a wake twice. The store
-    must already exist.
+    Each event sends one wake-up prompt per matching rule. Restarting the bridge does not send a prompt twice.
+    The store must already exist.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Options and output helpers shared by the wake commands."""
+"""Options and output helpers shared by the `tessera wake` commands."""
 
 from __future__ import annotations
 
@@ -58,8 +58,9 @@ def _print_text(result: Any, text: Callable[[], str] | str) -> None:
 
 
 def table(columns: str, rows: Iterable[Iterable[object]], empty: str) -> str:
-    """Format rows as aligned columns, with control characters escaped. If there are no rows, return
-    `empty`.
+    """Format rows as aligned columns, with control characters escaped.
+
+    If there are no rows, return the message `empty`.
     """
     from tessera.core.safe_text import shortened
 

@@ -1,4 +1,4 @@
-"""The `attach`, `detach` and `run` commands, which manage endpoints (the targets that receive wakes)."""
+"""The `wake attach`, `detach` and `run` commands, which register where wake-up prompts are sent."""
 
 from __future__ import annotations
 
@@ -82,8 +82,8 @@ def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
 def _warn_of_unknown(repos: list[str]) -> None:
     """Warn about each repository that is not registered with gita.
 
-    Tessera takes repository names from gita, a repository manager. The wake service rejects an endpoint whose
-    repository is not registered, and `wake run` would then keep retrying.
+    The wake service takes repository names from gita, a tool for managing git repositories. It refuses to
+    register a session for an unknown repository, and `wake run` would then keep retrying.
     """
     from tessera.wake.gita_registry import user_registry
 
@@ -134,7 +134,9 @@ def _current_repo() -> str:
 @common.prints
 @common.takes_socket
 def attach(client: Client, emit: Any, **options: Any) -> None:
-    """Register a tmux pane, file or command as an endpoint.
+    """Register a tmux pane, file or command to receive wake-up prompts.
+
+    Prints the id of the new endpoint (the registered destination).
 
     \b
     Example:
@@ -188,9 +190,10 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
 @common.prints
 @common.takes_socket
 def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> None:
-    """Detach an endpoint, keeping its undelivered wakes.
+    """Stop sending wake-up prompts to a registered session.
 
-    To move a wake to another endpoint, send the wake again with the same --key, or use `tessera wake retry`.
+    ENDPOINT is the session's id from `tessera wake endpoints`. Its undelivered prompts are kept. To move a
+    prompt to another session, send it again with the same --key, or use `tessera wake retry`.
 
     \b
     Example:
@@ -209,9 +212,9 @@ def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> N
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @common.takes_socket
 def run(client: Client, command: tuple[str, ...], plain: bool, allow_shell: bool, **options: Any) -> None:
-    """Run an agent in a terminal that can receive wakes.
+    """Run an agent so that it can receive wake-up prompts.
 
-    Exits with the command's exit code.
+    Prompts from `tessera wake send` are typed into the agent's terminal. Exits with the command's exit code.
 
     \b
     Example:

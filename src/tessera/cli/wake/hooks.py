@@ -25,7 +25,7 @@ for_harness = click.argument("harness", type=click.Choice(["claude", "codex"]))
 @for_harness
 @common.takes_socket
 def hook(client: Client, harness: str) -> None:
-    """Forward an agent's hook event from stdin to the service.
+    """Forward an agent's hook event from stdin to the wake service.
 
     Never fails and prints nothing, so it cannot disrupt the agent's turn.
 
@@ -62,9 +62,10 @@ def hook(client: Client, harness: str) -> None:
 def install_hooks(
     client: Client, emit: Any, harness: str, remove: bool, path: Path | None, yes: bool
 ) -> None:
-    """Install or remove wake hooks in an agent's settings.
+    """Install or remove wake hooks in Claude Code's or Codex's settings.
 
-    Shows the change and asks for confirmation first.
+    The hooks report the agent's activity to the wake service, which needs to know when the agent is idle. The
+    command shows the change and asks for confirmation first.
 
     \b
     Example:
@@ -85,7 +86,7 @@ def install_hooks(
 @click.command()
 @common.takes_socket
 def mcp(client: Client) -> None:
-    """Run an MCP server for acknowledging wakes.
+    """Run an MCP server for acknowledging wake-up prompts.
 
     The server uses stdio. It is meant for agents that cannot run `tessera wake ack` in a shell.
 

@@ -20,7 +20,9 @@ STATES = ["pending", "awaiting_ack", "injected", "acknowledged", "failed"]
 @common.prints
 @common.takes_socket
 def endpoints(client: Client, emit: Any, repo: str | None, everything: bool) -> None:
-    """List the endpoints that can receive wakes.
+    """List the agent sessions that can receive wake-up prompts.
+
+    Each registered session, terminal, file or command is called an endpoint.
 
     \b
     Example:
@@ -72,7 +74,7 @@ def endpoints(client: Client, emit: Any, repo: str | None, everything: bool) -> 
 @common.prints
 @common.takes_socket
 def history(client: Client, emit: Any, states: tuple[str, ...], oldest_first: bool, **filters: Any) -> None:
-    """List wakes and their delivery status.
+    """List wake-up prompts and their delivery status.
 
     \b
     Example:
@@ -99,9 +101,9 @@ def history(client: Client, emit: Any, states: tuple[str, ...], oldest_first: bo
 
 
 def _legend(messages: list[dict[str, Any]]) -> str:
-    """Return a legend for the reason codes in `messages`, which say why a wake has not been delivered.
+    """Return a legend that explains why the wake-up prompts in `messages` have not been delivered.
 
-    Each code is explained once.
+    The legend has one line for each distinct reason code.
     """
     from tessera.wake.delay_reasons import SENTENCES, why, word
 
@@ -115,7 +117,7 @@ def _legend(messages: list[dict[str, Any]]) -> str:
 @common.prints
 @common.takes_socket
 def show(client: Client, emit: Any, message_id: str) -> None:
-    """Show a wake's text and delivery attempts.
+    """Show a wake-up prompt's text and delivery attempts.
 
     \b
     Example:

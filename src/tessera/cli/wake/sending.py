@@ -1,4 +1,4 @@
-"""Commands that act on wakes: `send`, `ack`, `retry` and `replay`."""
+"""The `tessera wake` commands that send, acknowledge, retry and replay wake-up prompts."""
 
 from __future__ import annotations
 
@@ -54,9 +54,9 @@ def send(
     wait_for: str | None,
     within: float,
 ) -> None:
-    """Send a wake to the agent working in a repository.
+    """Send a wake-up prompt to the agent working in a repository.
 
-    Prints the reason and exits 1 if the wake has failed, its endpoint has ended, or --wait times out.
+    Prints the reason and exits 1 if delivery has failed, the agent's session has ended, or --wait times out.
 
     \b
     Example:
@@ -73,7 +73,7 @@ def send(
     except TooLong as error:
         raise BodyTooLarge(limit=BODY_BYTES_MAX) from error
     except NotText as error:
-        raise click.UsageError(f"the file is {error}") from error
+        raise click.UsageError(f"cannot read the text from --file: {error}") from error
     try:
         response = client.call(
             "send",
@@ -100,10 +100,9 @@ def send(
 
 
 def _advice_for_agent(name: str) -> str | None:
-    """Return advice for a user who passed an agent's name where a repository name is expected.
+    """Explain how to reach the agent `name`, for a user who passed that name instead of a repository.
 
-    The advice says how to reach that agent. Return None if `name` is a repository, or if no local agent has
-    that name.
+    Return None if `name` is a repository, or is not one of the current repository's coding agents.
     """
     from tessera.swarm.agent_names import how_to_reach
     from tessera.wake.gita_registry import user_registry
@@ -114,9 +113,9 @@ def _advice_for_agent(name: str) -> str | None:
 
 
 def _require_deliverable(message_id: str, response: dict[str, Any]) -> None:
-    """Print the reason and exit 1 if the wake has failed or its endpoint has ended.
+    """Print the reason and exit 1 if a wake-up prompt has failed or its target session has ended.
 
-    In both cases, the wake stays undelivered until someone acts.
+    In both cases, the prompt will not be delivered unless the user retries it.
     """
     from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
@@ -132,9 +131,9 @@ def _require_deliverable(message_id: str, response: dict[str, Any]) -> None:
 
 
 def _outcome(client: Client, message: dict[str, Any]) -> str:
-    """Describe a wake's state. If the wake has not been delivered, include the reason.
+    """Describe the state of a wake-up prompt, including the reason for any delay.
 
-    If the wake is queued behind an earlier wake, give the reason why the earlier wake is delayed.
+    If the prompt is queued behind an earlier one, give the reason why the earlier prompt is delayed.
     """
     from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
@@ -170,7 +169,7 @@ def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict
 @common.prints
 @common.takes_socket
 def ack(client: Client, emit: Any, message_ids: tuple[str, ...], note: str | None, by: str | None) -> None:
-    """Acknowledge receipt of wakes.
+    """Acknowledge receipt of wake-up prompts.
 
     In a sandbox that blocks sockets, the command writes the acknowledgement to a file in ./.tessera/acks/.
     The wake service reads it from there.
@@ -202,10 +201,10 @@ def ack(client: Client, emit: Any, message_ids: tuple[str, ...], note: str | Non
 @common.prints
 @common.takes_socket
 def retry(client: Client, emit: Any, message_id: str, endpoint_id: str | None, reason: str | None) -> None:
-    """Retry a failed wake.
+    """Retry a wake-up prompt that could not be delivered.
 
-    Resets the attempt count. If the original endpoint has ended, the wake moves to the live endpoint of the
-    same repository.
+    The attempt count is reset. If the original agent session has ended, the prompt goes to a running session
+    for the same repository.
 
     \b
     Example:
@@ -222,10 +221,10 @@ def retry(client: Client, emit: Any, message_id: str, endpoint_id: str | None, r
 @common.prints
 @common.takes_socket
 def replay(client: Client, emit: Any, file: Any, dry_run: bool) -> None:
-    """Resend the wakes in a capture file.
+    """Resend the wake-up prompts recorded in a capture file.
 
-    Each wake is sent at most once, even if you replay the file again. You can also replay the service's own
-    capture file. Exits 1 if a line could not be sent.
+    A capture file is a JSON Lines log of prompts, such as the capture.jsonl that the wake service writes.
+    Each prompt is sent at most once, even if you replay the file again. Exits 1 if a line could not be sent.
 
     \b
     Example:

@@ -12,7 +12,7 @@ from tessera.cli.wake import common
 
 @click.command()
 def serve() -> None:
-    """Run the service that delivers wakes.
+    """Run the service that delivers wake-up prompts to agents.
 
     Stops on SIGTERM. Exits 3 if its socket is removed or replaced, so that a supervisor can restart it.
 
@@ -41,9 +41,11 @@ def serve() -> None:
 @common.prints
 @common.takes_socket
 def doctor(client: Any, emit: Any) -> None:
-    """Diagnose problems with wake delivery.
+    """Diagnose problems with the delivery of wake-up prompts.
 
-    Checks the service, gita's registry, tmux, agents and endpoints. Exits 1 if something needs attention.
+    Checks the wake service, tmux, the agent programs and the registered sessions. Also checks the list of
+    repositories, which comes from gita (a tool for managing git repositories). Exits 1 if something needs
+    attention.
 
     \b
     Example:

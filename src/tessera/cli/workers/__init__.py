@@ -1,1 +1,1 @@
-"""Commands that start workers: `work`, `land` and the swarm commands."""
+"""Commands that start workers and coding agents, such as `work`, `up` and `land`."""

@@ -34,7 +34,10 @@ def load_app(address: str) -> App:
 
 
 def _import_file(path: Path) -> ModuleType:
-    """Import a file under its usual name, so that other modules which import it get the same app."""
+    """Import the Python file at `path` under its normal module name.
+
+    Other modules that import the file then get the same module, and therefore the same app.
+    """
     if not path.is_file():
         raise click.UsageError(f"the file {path} does not exist")
     file = Path(os.path.abspath(path))

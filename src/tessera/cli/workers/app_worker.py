@@ -19,7 +19,7 @@ _APPLICABLE: Final = _CLAIM_OPTIONS | {"command", "once", "drain", "quiet", "url
 
 
 def work_on_app(address: str, queues: tuple[str, ...]) -> None:
-    """Run an app's worker with the options of the current command."""
+    """Load the Python app at `address` and run a worker for it, using the options of `tessera work`."""
     ctx = click.get_current_context()
     params = ctx.params
     given = {name for name in params if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE}

@@ -18,10 +18,10 @@ def demo(directory: Path | None, auto: bool, fast: bool) -> None:
     in this terminal, in the web UI or in `tessera top`. The agents follow a script, so the demo needs only
     git: no model, account or network.
 
-    Everything is kept in DIRECTORY, by default a new temporary one. An earlier demo there is replaced, and
-    any other content is refused. Your store, keys and git settings are not used.
+    The demo's files go into DIRECTORY, by default a new temporary directory. DIRECTORY must be empty or hold
+    an earlier demo, which is replaced. Your store, keys and git settings are not used.
 
-    The exit code is 0 only if every task has landed and the project's tests pass.
+    The exit code is 0 only if every task's branch was merged and the project's tests pass.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Run the demo's swarm, show its output, and put its questions and reviews to the user."""
+"""Run the demo's agents, show their output, and prompt the user for answers and reviews."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ To run real agents (Claude Code, Codex or opencode) in your own repository:
 
 
 def run(directory: Path | None, *, auto: bool, fast: bool) -> bool:
-    """Run the demo. Return True if every task has landed and the project's tests pass."""
+    """Run the demo. Return True if every task's branch was merged and the project's tests pass."""
     is_paced = sys.stdout.isatty() and not fast
     is_interactive = sys.stdout.isatty() and sys.stdin.isatty() and not auto
     with Signals() as signals, scratch.created(directory, PAUSE_SECONDS * is_paced) as place:
@@ -84,7 +84,10 @@ def run(directory: Path | None, *, auto: bool, fast: bool) -> bool:
 
 
 class Console:
-    """The terminal while the swarm runs. Output is held back while the user is being asked."""
+    """The demo's terminal interface: relays the output of `tessera up` and prompts for answers.
+
+    Output is held back while a prompt is waiting for the user's input.
+    """
 
     def __init__(
         self,
@@ -107,7 +110,10 @@ class Console:
         self._has_invited = False
 
     def follow(self) -> bool:
-        """Follow the swarm until it has nothing left to do, or stops. Return True if every task landed."""
+        """Show output and handle questions until the agents finish or the demo is stopped.
+
+        Return True if every task's branch was merged.
+        """
         url = str(self._place.store)
         while not self._is_ready:
             self.show_output()
@@ -141,11 +147,14 @@ class Console:
                 click.echo(line)
 
     def _continues(self) -> bool:
-        """Wait for a moment, and return False if the user has interrupted or the swarm has exited."""
+        """Sleep for one poll interval, then return True if the demo should keep running.
+
+        The demo stops when the user interrupts it or `tessera up` exits.
+        """
         return not (self._stop.wait(POLL_SECONDS) or self._up.has_exited())
 
     def _link(self, store: Tessera) -> str:
-        """Return a new link that signs the user in to the swarm's board."""
+        """Return a new single-use link that signs the user in to the web UI's page of agents."""
         address = service_address.find(str(self._place.store))
         if address is None:
             return "(the web UI is not running)"
@@ -155,7 +164,10 @@ class Console:
         )
 
     def _invite(self, store: Tessera) -> None:
-        """Explain how to watch and what to expect, unless that has been done."""
+        """Print how to watch the demo in a browser or `tessera top`, and what the user will be asked.
+
+        Only the first call prints anything.
+        """
         if self._has_invited:
             return
         self._has_invited = True
@@ -204,7 +216,10 @@ class Console:
         return None
 
     def _read(self, prompt: str, is_needed: Callable[[], bool]) -> str | None:
-        """Return a line from the terminal, or None once it is no longer needed. Ctrl-D stops the demo."""
+        """Show `prompt` and return the line that the user types, in lower case.
+
+        Return None if `is_needed()` becomes false while waiting, or if the demo stops. Ctrl-D stops the demo.
+        """
         termios.tcflush(sys.stdin, termios.TCIFLUSH)  # earlier keys must not approve a diff
         click.secho(f"{prompt} ", bold=True, nl=False)
         while self._continues():
@@ -220,7 +235,10 @@ class Console:
 
 
 def _conclude(place: scratch.Scratch, has_landed: bool) -> bool:
-    """Print the history, the result of the tests and the next steps. Return True on success."""
+    """Print the git log, the test results and suggested next commands at the end of the demo.
+
+    Return True if `has_landed` is true and the tests pass.
+    """
     click.secho("\n$ git log --oneline", bold=True)
     click.echo(place.run("git", "log", "--oneline").stdout)
     check = place.run(agent.CHECK, check=False)

@@ -121,7 +121,10 @@ def init(
 
 
 def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge | None:
-    """Return the remote's forge. Raise `InvalidRequest` if it is needed, but only the user can name it."""
+    """Detect the code host (GitHub, Gitea or Forgejo) behind `remote`. Return None if there is none.
+
+    If `is_needed` is true, raise `InvalidRequest` unless a code host that uses HTTPS was found.
+    """
     from tessera.swarm.init import forge
 
     found = forge.detect(checkout, remote, os.environ) if remote else None
@@ -135,7 +138,7 @@ def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge 
         )
     raise InvalidRequest(
         f"cannot enable pull requests or issues, because {cause}. Run `tessera init` without --pull-requests"
-        " and --issues, and then set `kind` and `url` under [forge] yourself"
+        " and --issues, and then set the code host's `kind` and `url` under [forge] in swarm.toml"
     )
 
 
@@ -153,12 +156,13 @@ def _installed_programs() -> list[str]:
         return programs
     raise InvalidRequest(
         f"no agent program found: install one of {', '.join(TESTED)}, or name another with --agent."
-        ' To use your own script, run `tessera init --agent sh`, and replace `program` with `command = "…"`'
+        " To use your own script, run `tessera init --agent sh`,"
+        ' and in swarm.toml replace `program` with `command = "…"`'
     )
 
 
 def _with_models(programs: Sequence[str], models: Sequence[str]) -> dict[str, str | None]:
-    """Map each program to the model that a `--model` option selects for it, or to None."""
+    """Map each agent program to the model that `--model` selects for it, or to None."""
     selected: dict[str, str | None] = dict.fromkeys(programs)
     for option in models:
         program, has_program, model = option.rpartition("=")
@@ -166,7 +170,8 @@ def _with_models(programs: Sequence[str], models: Sequence[str]) -> dict[str, st
             program = programs[0]
         if program not in selected:
             raise click.BadParameter(
-                f"specify which program uses it ({', '.join(selected)}), as in {programs[0]}={model}",
+                f"specify which agent program ({', '.join(selected)}) should use this model, "
+                f"as in {programs[0]}={model}",
                 param_hint="--model",
             )
         selected[program] = model
@@ -189,7 +194,11 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan) -> Iterator[st
 
 
 def _sandbox_note(plan: SandboxPlan) -> str | None:
-    """Explain why the sandbox is off, or which of the user's settings it hides."""
+    """Return a note about the sandbox for `tessera init` to print, or None if there is nothing to say.
+
+    If the sandbox is unavailable, the note says why. Otherwise it names the user's package registry settings
+    files, which sandboxed agents cannot read.
+    """
     if plan.problems:
         return "\n".join(
             [

@@ -41,12 +41,15 @@ INTERRUPTED: Final = 130
 def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **overrides: Any) -> None:
     """Have an agent study the repository and write a plan.
 
-    The plan is a Markdown checklist with dependencies and path locks. Edit it, then pass it to `tessera up`.
-    An invalid plan goes back to the agent at most twice. Every answer is kept in .tessera/plans.
+    The plan is a Markdown checklist of tasks, with their dependencies and the paths that each task locks.
+    Edit it, then pass it to `tessera up`. If the plan is invalid, the agent is asked to fix it, at most
+    twice. Every draft is kept in .tessera/plans.
 
     The agent reads the target branch in a temporary worktree, and its changes are discarded. It runs in the
-    sandbox if there is one. Otherwise its requests to do anything but read are refused, but a plain
-    `command` is not confined. The limits default to the agent's task_usd and task_tokens.
+    sandbox if there is one. Without a sandbox, Tessera refuses the agent's requests for anything other than
+    reading. An agent that is configured as a plain `command` makes no such requests, so it is unrestricted.
+
+    --task-usd and --task-tokens default to the agent's settings in swarm.toml.
 
     \b
     Example:
@@ -90,7 +93,11 @@ def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **ov
 
 
 def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents:
-    """Return the agent's settings. A program that `swarm.toml` lacks gets the first block's budget."""
+    """Return the `swarm.toml` settings of the agent program `agent`, with `overrides` applied.
+
+    If `agent` is None, use the first configured agent. A program that is not configured gets default
+    settings, plus the cost and token limits of the first configured agent.
+    """
     from msgspec.structs import replace
 
     from tessera.swarm.config import Agents
@@ -102,7 +109,11 @@ def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents
 
 
 def _workspaces(root: Path, swarm: Swarm, store: str) -> Workspaces:
-    """Return workspaces with the swarm's sandbox and variables. Reading needs no setup command."""
+    """Return the `Workspaces` that provides the planning agent's temporary worktree.
+
+    It uses the sandbox and environment variables from `swarm.toml`. The setup command is skipped, because the
+    planning agent only reads files.
+    """
     from tessera.swarm.config import Workspace
     from tessera.swarm.git.repository import Repository
     from tessera.swarm.supervisor.progress import say

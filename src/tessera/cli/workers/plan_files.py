@@ -1,4 +1,4 @@
-"""The plan that is given to `tessera up`: read it, preview it, and store its tasks."""
+"""Read, preview and enqueue the plan file that is passed to `tessera up`."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 
 
 class PlanFile:
-    """A validated plan, and its tasks for one queue."""
+    """A validated plan file (a to-do list), and the tasks that it would add to one queue."""
 
     def __init__(
         self, path: Path, queue: str, format: str | None, encoding: str | None, *, sequential: bool
     ) -> None:
-        """Read the plan. Raise `InvalidRequest`, with the line, if any part of it is invalid."""
+        """Read the plan at `path`. If it is invalid, raise `InvalidRequest` with the line number."""
         self._path = path
         self._queue = queue
         self._flags = [
@@ -38,13 +38,20 @@ class PlanFile:
         self.tasks = tasks.of(self._plan, queue)
 
     def arguments(self) -> list[str]:
-        """Return the arguments with which a service's `tessera up` reads the same plan."""
+        """Return the `tessera up` arguments that select this plan: its absolute path and format flags.
+
+        They are used when `tessera up` is installed as a background service. Raise `InvalidRequest` if the
+        plan came from a pipe, which the service could not read again.
+        """
         if not (self._path.is_file() or self._path.is_dir()):
-            raise InvalidRequest(f"{self._path}: a service cannot read this pipe. Save the plan to a file")
+            raise InvalidRequest(
+                f"{self._path} is a pipe, which a systemd unit or launchd job could not read later. "
+                "Save the plan to a file"
+            )
         return [str(self._path.resolve()), *self._flags]
 
     def preview(self, url: str, key: str | None, advice: Advice) -> None:
-        """Print the tree of tasks. If the store exists, also show which of them it has."""
+        """Print the plan's tasks as a tree. If the store exists, mark the tasks that are already in it."""
         counts = None
         try:
             with suppress(NotFound), options.opened(url, key, makes=False, retries=1) as store:
@@ -64,7 +71,11 @@ class PlanFile:
 
 
 def surroundings(url: str) -> tuple[config.Swarm | None, str]:
-    """Return the settings, if there are any, and the store that a real run would use. Create nothing."""
+    """Return the `swarm.toml` settings and the store URL for `tessera up --dry-run`.
+
+    The URL is the one that `tessera up` would use without `--dry-run`. The settings are None if there is no
+    `swarm.toml`. Nothing is created.
+    """
     try:
         checkout = Checkout(Path.cwd())
     except InvalidRequest:

@@ -40,19 +40,26 @@ def up(
 ) -> None:
     """Start the agents in `swarm.toml` and keep them running.
 
-    They run until Ctrl-C or `tessera down`. First the remote is fetched, and the setup command and the check
-    run once on the target branch.
+    Before the agents start, the git remote is fetched, and your setup command and check (usually the tests)
+    run once on the target branch. The agents then run until Ctrl-C or `tessera down`.
 
-    TASKS is a plan: a Markdown checklist or table, one task per line, a planning tool's file or directory, or
-    an issue tracker's export. Tasks start in the plan's order, and a finished one never runs again. A line
-    may end with settings: after=ID alone=path:src effect=write-repo. Add more tasks with `tessera enqueue`.
+    TASKS is an optional plan. It can be a Markdown checklist, a Markdown table, a text file with one task per
+    line, a planning tool's file or directory, or an issue tracker's export. Tasks start in the plan's order,
+    and a finished task never runs again. Add more tasks with `tessera enqueue`.
+
+    \b
+    A line of the plan may end with settings:
+      after=ID           wait until the task ID has finished
+      alone=path:src     lock the path src while this task runs
+      effect=write-repo  the side effects that this task may have
 
     The store, the queues and the target branch are created if they are missing. A process that exits is
     restarted with backoff. When the agents stop, their tasks are released, and their conversations resume
     after the next `tessera up`.
 
-    With --drain, the exit code is 1 if a task failed, could not land, or stays blocked by a problem that you
-    must fix, and also if you stop it while tasks are left. Questions from agents are waited for.
+    With --drain, the exit code is 1 if a task failed, could not be merged, or is blocked by a problem that
+    you must fix. It is also 1 if you stop the command while tasks are left. An unanswered question from an
+    agent keeps the command running.
 
     \b
     Example:
@@ -115,7 +122,7 @@ def up(
 
 
 def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
-    """Return the flags with which the user selected the store and the key on the command line."""
+    """Return the `--store` and `--key-file` flags that the user typed, to repeat in suggested commands."""
     ctx, typed = click.get_current_context(), click.core.ParameterSource.COMMANDLINE
     has_store = ctx.get_parameter_source("url") is typed or ctx.find_root().params.get("store")
     has_key = key_file is not None and ctx.get_parameter_source("key_file") is typed
@@ -126,7 +133,11 @@ def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
 
 
 def _service_key(url: str, key_file: str | None) -> str | None:
-    """Return the key with which to reach a service. For any other store, a key restricts only the workers."""
+    """Return the API key in `key_file` if `url` is a service, and None otherwise.
+
+    The command opens a file or database directly, with full access. In that case only the workers use the
+    key.
+    """
     from tessera.core.store_urls import is_service
 
     return options.read_key(key_file) if key_file and is_service(url) else None
@@ -147,11 +158,14 @@ def _without_password(url: str) -> str:
 def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     """Stop this repository's agents.
 
-    Waits until their tasks are released. Agents resume after the next `tessera up`; a plain command restarts.
-    Then lists the work that has not landed, even if no agents were running.
+    The command waits until the agents have released their tasks, then lists the branches that have not been
+    merged.
 
-    With --undo, the repository returns to its earlier state, except for the commits. Unmerged branches are
-    kept, and so is the store with its tasks.
+    After the next `tessera up`, agents continue their conversations. An agent that is configured as a plain
+    `command` starts its task again.
+
+    --undo also removes `swarm.toml` and the other files that `tessera init` and `tessera up` added. Commits,
+    unmerged branches and the store with its tasks are kept.
 
     \b
     Example:
@@ -196,11 +210,14 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
 @click.argument("name", metavar="SESSION_OR_TASK")
 @options.takes_swarm_store
 def open(store: Tessera, name: str) -> None:
-    """Attach to a live session, or open a task's conversation.
+    """Open an agent's terminal, or the conversation of a task.
 
-    F12 detaches from a live session, which keeps running. For any other agent, you get a copy of the
-    conversation in the agent's own program. Your messages there do not reach the task, but your changes in
-    the worktree of an unfinished task do.
+    An agent with `live = true` in swarm.toml runs in a terminal session, which this command attaches to.
+    Press F12 to detach and leave the agent running.
+
+    For an agent without such a session, the command opens a copy of the conversation in the agent program
+    (such as Claude Code). Messages that you type there do not reach the task. Files that you change in the
+    worktree of an unfinished task do affect it.
 
     \b
     Example:

@@ -16,7 +16,11 @@ if TYPE_CHECKING:
 
 
 def _is_app(params: dict[str, Any]) -> bool:
-    """Return True if the arguments name a Python app. With a command or an agent, they name a queue."""
+    """Return True if the first argument of `tessera work` names a Python app instead of a queue.
+
+    An app looks like `MODULE:APP` or `FILE.py`. If a command or `--agent` is given, the argument is always a
+    queue.
+    """
     target = params.get("queue") or ""
     return (
         (":" in target or target.endswith(".py"))
@@ -32,7 +36,10 @@ def _worker_name(ctx: click.Context, param: click.Parameter, name: str | None) -
 
 
 def _or_app(body: options.Body) -> options.Body:
-    """Run a Python app instead of `body` if the arguments name one. An app opens its own store."""
+    """Decorate `tessera work` so that `tessera work MODULE:APP` runs that Python app instead of `body`.
+
+    This bypasses the command's usual opening of the store, because an app opens its own store.
+    """
 
     @functools.wraps(body)
     def command(app_queues: tuple[str, ...], **params: Any) -> None:
@@ -41,7 +48,9 @@ def _or_app(body: options.Body) -> options.Body:
 
             work_on_app(params["queue"], app_queues)
         elif app_queues:
-            raise click.UsageError("--queue applies only to MODULE:APP; for a further queue, use --also")
+            raise click.UsageError(
+                "--queue applies only to MODULE:APP; to claim from several queues, use --also"
+            )
         else:
             body(**params)
 
@@ -209,7 +218,8 @@ def work(
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
 
-    MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
+    MODULE:APP or FILE.py:APP runs the tasks of a `tessera.App`, using the app's store unless you pass
+    --store.
 
     A command reads the task's brief (its input) as JSON on stdin and prints its output as JSON. A non-zero
     exit code fails the attempt, with the end of stderr as the error. Heartbeats are automatic. Its
@@ -240,7 +250,7 @@ def work(
     breaker = None if keep_going or once else CircuitBreaker()
     if agents["agent"] is None and not agents["worktree"]:
         if agents["sandbox"]:
-            raise click.UsageError("--sandbox confines a command to its worktree: add --worktree or --agent")
+            raise click.UsageError("--sandbox works only in a git worktree: add --worktree or --agent")
         runner = Worker(
             queues,
             store,

@@ -27,7 +27,7 @@ from tessera.swarm.spec import WorkerSpec
 
 @dataclass(frozen=True)
 class AgentFlags:
-    """The flags of `tessera work` that apply only to agents on a repository."""
+    """The flags of `tessera work` that apply only when it runs coding agents in a git repository."""
 
     agent: str | None
     live: bool
@@ -61,7 +61,10 @@ def for_agents(
     effect_classes: tuple[Any, ...],
     poll_seconds: float,
 ) -> WorkerSpec:
-    """Return the spec for `tessera work`. Raise `InvalidRequest` if a flag is invalid."""
+    """Build the `WorkerSpec` for running coding agents from the flags of `tessera work`.
+
+    Raise `InvalidRequest` if a flag is invalid.
+    """
     try:
         agents = Agents(
             program=flags.agent,
@@ -100,7 +103,10 @@ def for_agents(
 
 
 class Sections(TypedDict):
-    """The fields of a `WorkerSpec` that come from the sections of a `swarm.toml`."""
+    """The repository-wide settings from `swarm.toml`, such as `[workspace]` and `[sandbox]`.
+
+    They are passed to `WorkerSpec` as keyword arguments.
+    """
 
     workspace: Workspace
     landing: Landing
@@ -111,9 +117,10 @@ class Sections(TypedDict):
 
 
 def sections(file: str | None, use_sandbox: bool | None, **landing_flags: str | bool | None) -> Sections:
-    """Return the sections of a `swarm.toml`, or their defaults if there is no file.
+    """Read the repository-wide settings from the `swarm.toml` at `file`, or use defaults if it is None.
 
-    Flags that are set override `[sandbox] enabled`, and the `[landing]` settings of the same name.
+    `use_sandbox` overrides `enabled` under `[sandbox]`. Each of `landing_flags` that is set overrides the
+    `[landing]` setting of the same name.
     """
     swarm = None if file is None else config.read(Path(file))
     workspace, landing = (swarm.workspace, swarm.landing) if swarm else (Workspace(), Landing())
