@@ -157,7 +157,7 @@ def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None
     changed = base64.b64encode(payload.replace(b"Do ", b"do ")).decode()
     for envelope, why in (
         (own.replace(json.loads(own)["payload"], changed), "its signature does not match"),
-        (earlier, "it is about another commit"),
+        (earlier, "is about another commit"),
         (dsse.sign(payload, bytes(32)).decode(), "signed by the untrusted key"),
     ):
         stream = f"commit refs/remotes/{branch}\ncommitter Bot <bot@example.org> 0 +0000\ndata 0\n"

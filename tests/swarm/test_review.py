@@ -101,7 +101,7 @@ def test_the_agent_requests_changes_and_the_branch_cannot_steer_it(
     env = (reviewer.directory / "env").read_text()
     assert "secret-of-the-store" not in env
     assert project.env["TESSERA_STORE"] not in env
-    assert "`review` is not the id of this review" in second
+    assert "`review` field does not match the id" in second
     assert "does not end with a JSON object" in third
     assert "a.py:2:\n> +x = 1\n> +y = 42\nName this number." in swarm.prompts("one")[1]
     assert "Name this number." in fourth
@@ -379,4 +379,4 @@ def test_the_notice_says_why_a_person_has_to_decide(project: Project, swarm: Swa
     Reviewer(swarm, tmp_path, *["echo APPROVE"] * 3)
     finish(project, {"one": {"a": "text"}})
 
-    assert "no readable verdict in 3 answers: the message does not end with a JSON object" in swarm.land()
+    assert "no readable verdict in 3 answers: the reviewer's message does not end with a JSON" in swarm.land()

@@ -38,7 +38,10 @@ _SESSION_ID: Final = re.compile(r"\w[\w-]*")  # it comes from the store, and mus
 
 
 def root_of(directory: Path) -> Path | None:
-    """Return the root of the checkout that contains a directory, or None if no agents have worked on it."""
+    """Return the root of the checkout that contains `directory`, if agents have ever worked there.
+
+    Otherwise return None.
+    """
     directory = git_directory_of_owner(directory) or directory
     candidates = (directory, *directory.parents)
     for path in candidates:
@@ -52,16 +55,17 @@ def root_of(directory: Path) -> Path | None:
 
 
 def open_session(store: Tessera, root: Path | None, name: str) -> None:
-    """Hand this terminal to a live session or to a task's conversation, until the user leaves.
+    """Attach this terminal to an agent until the user exits.
 
-    A conversation is opened as a copy, because its agent may be running or may resume at any time.
+    `name` is a live session (an interactive agent in tmux) or a task id. A task's conversation is opened as a
+    fork, because the original agent may still be running or may resume at any time.
 
     Raises:
         NotFound: `name` is neither a live session nor a task that has a conversation in this repository.
-        InvalidRequest: The program is missing or fails, or there is no terminal.
+        InvalidRequest: The agent program is not installed or fails, or there is no terminal.
     """
     if root is None:
-        raise NotFound("no agents have worked here: run this in their repository")
+        raise NotFound("no agents have worked here: run this in the repository where `tessera up` ran")
     if (live := _live_session(store, root, name)) is not None:
         code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root, os.environ)
         if code and not sys.stdin.isatty():  # in a terminal, it means that the session has exited
@@ -71,7 +75,8 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
     program = None if saved is None else PROGRAMS.get(saved.program)
     if not (saved and program and program.fork_arguments and _SESSION_ID.fullmatch(saved.session)):
         raise NotFound(
-            f"{name} has no conversation to open: it has not started, or a live session or a command ran it"
+            f"{name} has no conversation to open: either the task has not started, or it ran in a live"
+            " session or as a `command`, which save no conversation"
         )
     repository = Repository(root, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)
@@ -87,10 +92,10 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
 
 
 def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspaces | None:
-    """Return the workspaces in which to open a conversation, or None if it needs no sandbox.
+    """Return sandboxed `Workspaces` for reopening a conversation, or None if no sandbox is needed.
 
-    A conversation that ran in a sandbox is opened only in one, even if the sandbox is now off, because the
-    agent could rewrite the program's settings.
+    A conversation that ran in a sandbox is always reopened in one, even if the sandbox is now off. The agent
+    may have written settings, such as hooks, that would otherwise run unconfined.
     """
     from tessera.swarm.runners import program_state
     from tessera.swarm.sandbox import choice
@@ -109,14 +114,15 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
             return None
         raise NotFound(  # the worktree may have settings that a sandboxed agent wrote
             "the conversation has expired, or it ran without the sandbox."
-            f" In that case, set `enabled = false` under [sandbox] in {config.FILE} to open it"
+            " To open a conversation that ran without the sandbox, set `enabled = false` under [sandbox]"
+            f" in {config.FILE}"
         )
     sandbox = Sandbox.open(replace(settings, enabled=True), _say)
     return Workspaces(repository, swarm.workspace if swarm else config.Workspace(), _say, sandbox)
 
 
 def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, saved: Checkpoint) -> int:
-    """Run a conversation's program in a sandbox, and return its exit code."""
+    """Reopen a conversation by running its agent program in a sandbox. Return the exit code."""
     from tessera.swarm import inner_terminal
     from tessera.swarm.runners.live.launch import fork_options
     from tessera.swarm.runners.program_access import program_access
@@ -159,9 +165,10 @@ def _run(command: list[str], directory: Path, env: Mapping[str, str]) -> int:
 
 @contextmanager
 def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> Iterator[Worktree]:
-    """Yield an attempt's worktree, or a temporary one with its branch. Never yield the user's checkout.
+    """Context manager that yields the worktree of `attempt`, or a temporary worktree of its branch.
 
-    The recorded path may be outdated: earlier releases kept worktrees in the checkout.
+    The worktree is looked up by name, because a path that an older release stored may be in the user's
+    checkout.
     """
     path, worktrees = Path(attempt.path), repository.worktrees
     worktree = worktrees.find(path.name)

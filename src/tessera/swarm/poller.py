@@ -1,7 +1,8 @@
-"""The one poller of a repository on a forge.
+"""Poll a forge for issue and pull request changes, from only one process at a time.
 
-Every lander offers to poll, in a thread. The one that holds the lease of the polling task does so, and
-another takes over when that lease ends. The task's checkpoint shows `tessera up --drain` what was polled.
+Every merge worker runs a thread that tries to claim a shared polling task. The lease holder polls, and
+another worker takes over when the lease ends. Progress is saved in the task's checkpoint, where `tessera up
+--drain` reads it.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ TICK_SECONDS: Final = 1.0
 
 
 class Progress(Struct, frozen=True):
-    """The result of the latest poll."""
+    """The result of the latest poll of the forge, as saved in the polling task's checkpoint."""
 
     at: str
     ended: int | None  # how many tasks had ended before it; None if it has left steps for the next one
@@ -43,17 +44,17 @@ class Progress(Struct, frozen=True):
     failures: int = 0
 
     def is_current(self, counts: Counts) -> bool:
-        """Return True if the poll has left no steps, and no task has ended since it began."""
+        """Return True if this poll of the forge finished its work, and no task has ended since."""
         return self.ended == ended_in(counts, self.queues)
 
 
 def queue_for(queues: Sequence[str]) -> str:
-    """Return the name of the queue with the polling task."""
+    """Return the name of the queue that holds the task for polling the forge, e.g. `tasks.forge`."""
     return f"{queues[0]}.forge"
 
 
 def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progress | None:
-    """Return the result of the latest poll, unless that began before a time."""
+    """Return the result of the latest poll of the forge, or None if none has begun since `since`."""
     for task in store.tasks(queue_for(queues), "leased").tasks:
         with suppress(msgspec.ValidationError):
             progress = msgspec.convert(store.handover(task.task_id).checkpoint, Progress)
@@ -62,7 +63,7 @@ def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progres
 
 
 def ended_in(counts: Counts, queues: Sequence[str]) -> int:
-    """Return how many of a swarm's tasks and landings have ended."""
+    """Count the done, dead and cancelled tasks in `queues`, including their merge tasks."""
     names = (*queues, *map(landing_tasks.queue_for, queues))
     return sum(each.done + each.dead + each.cancelled for name in names if (each := counts.queues.get(name)))
 
@@ -71,7 +72,11 @@ def ended_in(counts: Counts, queues: Sequence[str]) -> int:
 def running(
     forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
 ) -> Iterator[None]:
-    """Offer to poll during a block. If the thread fails, stop the process so that it is restarted."""
+    """Context manager that runs a background thread to poll the forge.
+
+    The thread polls only while it holds the lease of the shared polling task. If the thread crashes, the
+    process is sent SIGTERM so that the supervisor restarts it.
+    """
     queue = queue_for(spec.queues)
     with suppress(Forbidden, ScopeDenied):
         store.define_queue(queue, heartbeat_seconds=10, miss_limit=6, backoff_cap_seconds=30, max_attempts=20)
@@ -107,7 +112,7 @@ def running(
 
 
 class _Poller:
-    """Polls for as long as one lease lasts."""
+    """Polls the forge's issues and pull requests in a loop, until the polling task's lease ends."""
 
     def __init__(
         self, forge: Forge, spec: WorkerSpec, context: Context, say: Callable[[str], object], runtime: Runtime
@@ -162,7 +167,10 @@ class _Poller:
         self._wait(self._seconds if is_settled else min(self._seconds, SOON_SECONDS), ended)
 
     def _wait(self, seconds: float, ended: int) -> None:
-        """Wait for the next poll. It comes sooner when the last task has ended."""
+        """Wait `seconds` for the next poll, or less if the swarm runs out of work in the meantime.
+
+        `ended` is the number of finished tasks at the previous poll.
+        """
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US)
         while (left_us := until_us - self._runtime.elapsed_us()) > 0:
             self._context.wait(min(TICK_SECONDS, left_us / SECOND_US))

@@ -8,7 +8,7 @@ from tessera.swarm.config import Agents, Budget, Forge, Landing, Provenance, Rev
 
 
 class WorkerSpec(Struct, frozen=True):
-    """Everything that a worker needs in order to run agents on a repository, or to land their branches."""
+    """The settings of a worker that either runs agents on a repository or merges their branches."""
 
     name: str
     repository: str  # a directory of the user's checkout

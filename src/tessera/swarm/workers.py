@@ -35,7 +35,7 @@ class Reporter(Listener, Protocol):
     """A worker listener that also observes the handler."""
 
     def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
-        """Wrap an async handler. `is_agent` is False if it runs a plain command."""
+        """Wrap an async handler to observe it. `is_agent` is False if it runs a shell `command`."""
 
 
 @contextmanager
@@ -50,7 +50,9 @@ def agent_worker(
     breaker: CircuitBreaker | None,
     drain: bool = False,
 ) -> Iterator[Worker]:
-    """Yield a worker that is ready to run. First end the processes that a killed worker left behind.
+    """Context manager that yields a worker which is ready to run agents on the repository.
+
+    Processes that a killed worker left behind are terminated first.
 
     Args:
         spec: The worker's settings. `spec.agents` must be set.
@@ -59,7 +61,7 @@ def agent_worker(
         say: Receives messages for the user.
         reporter: Receives the outcome of each attempt.
         kinds: The kinds of task to claim. Default: all.
-        breaker: Stops the worker if a plain command repeatedly fails to start.
+        breaker: Stops the worker if the shell command in `spec.agents.command` repeatedly fails to start.
         drain: Stop the worker when failed dependencies block all remaining tasks.
 
     Raises:
@@ -108,7 +110,11 @@ def agent_worker(
 def _handler(
     settings: Settings, store: Tessera, breaker: CircuitBreaker | None
 ) -> Iterator[tuple[Handler, MayClaim]]:
-    """Yield the handler for the spec's kind of agent, and the function that permits each claim."""
+    """Context manager that yields `(handler, may_claim)` for the configured kind of agent.
+
+    The agent is a shell command, a live session or an ACP program. The worker calls `may_claim` before each
+    claim.
+    """
     agents = settings.spec.agents
     assert agents is not None
     if agents.program is None:

@@ -1,4 +1,4 @@
-"""The text that an issue gives to an agent. Only trusted accounts contribute to it."""
+"""Build a task's text from an issue and its comments, using only what trusted accounts wrote."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _DEPENDENCIES: Final = re.compile(
 
 @dataclass(frozen=True)
 class TaskText:
-    """What a task says."""
+    """The title, instructions and dependencies of a task, as extracted from an issue."""
 
     title: str
     text: str

@@ -1,6 +1,7 @@
-"""What the merge queue knows just before it moves the target. It is saved in each landing's checkpoint.
+"""Checkpoint each update of the target branch (an advance) just before the merge queue makes it.
 
-The target's history shows that work has landed, but not whether Tessera made that commit or checked it.
+After a crash, git history shows that work was merged, but not whether Tessera made that commit or checked it.
+The saved record supplies both facts.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ _KEY: Final = "advance"
 
 
 class Advance(Struct, frozen=True, omit_defaults=True):
-    """A branch's place in a batch. It has happened if the target contains `commit`."""
+    """A planned update of the target branch that adds one agent's branch.
+
+    The update has happened if the target branch contains `commit`.
+    """
 
     base: str  # the commit to which the branch was added; equal to `commit` if that changed nothing
     commit: str
@@ -29,11 +33,11 @@ class Advance(Struct, frozen=True, omit_defaults=True):
 
 
 def save(context: Context, advance: Advance) -> None:
-    """Save an advance, unless the lease has ended."""
+    """Save a planned target branch update in the task's checkpoint. Do nothing if the lease is lost."""
     with suppress(StaleLease):
         checkpoint.save(context, _KEY, advance)
 
 
 def read(context: Context) -> Advance | None:
-    """Return the last advance that this or an earlier lease has saved."""
+    """Return the planned target branch update that was last saved in the task's checkpoint, if any."""
     return msgspec.convert(checkpoint.read(context, _KEY), Advance | None)

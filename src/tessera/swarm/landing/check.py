@@ -1,4 +1,4 @@
-"""Run the user's check on a commit, in a freshly prepared worktree."""
+"""Run the user's check command on a commit, in a freshly prepared worktree."""
 
 from __future__ import annotations
 
@@ -58,13 +58,13 @@ class CheckFailure:
 
 
 def label_for(titles: Sequence[str]) -> str:
-    """Return the start of the progress lines about a check of these tasks' branches."""
+    """Return the prefix for a check's progress lines, such as "checking: Fix parser and 2 more"."""
     others = f" and {len(titles) - 1} more" if len(titles) > 1 else ""
     return f"checking: {shortened(titles[0], SHOWN_CHARS)}{others}"
 
 
 class Checker:
-    """Owns the worktree in which branches are merged and checked."""
+    """Runs the check command in a dedicated worktree, which is also used for merging branches."""
 
     def __init__(
         self, repository: Repository, workspaces: Workspaces, say: Callable[[str], object] | None = None
@@ -76,7 +76,7 @@ class Checker:
 
     @contextmanager
     def worktree(self, commit: str) -> Iterator[Worktree]:
-        """Lock the worktree, and yield it with exactly the files of a commit.
+        """Context manager that locks the shared check worktree, resets it to `commit` and yields it.
 
         Raise `Blocked` if the worktree cannot be created.
         """

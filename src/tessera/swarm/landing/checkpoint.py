@@ -1,4 +1,4 @@
-"""The checkpoint of a landing: an object in which each stage keeps its state under its own key."""
+"""Read and write a merge task's checkpoint, a JSON object with one key per step of the merge."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from tessera.worker import Context
 
 
 def read(context: Context, key: str) -> Any:
-    """Return what this or an earlier lease has saved under a key, or None."""
+    """Return the value saved under `key` in the merge task's checkpoint, or None."""
     return _current(context).get(key)
 
 
 def save(context: Context, key: str, value: Any) -> None:
-    """Durably save a value under a key, and keep the other keys. All of them share 64 KiB."""
+    """Save `value` under `key` in the merge task's checkpoint, keeping the checkpoint's other keys.
+
+    The whole checkpoint is limited to 64 KiB.
+    """
     context.checkpoint(_current(context) | {key: msgspec.to_builtins(value)})
 
 

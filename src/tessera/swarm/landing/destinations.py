@@ -1,4 +1,4 @@
-"""Where checked commits go: the user's local branch, or the remote's branch and then the local one."""
+"""Apply checked commits to the target branch, either locally or by pushing to the remote."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tessera.worker import Failed
 
 @dataclass(frozen=True)
 class Base:
-    """The state of the target at one moment."""
+    """A snapshot of the target branch, on which a batch of merges is built."""
 
     commit: str  # what to build on; with a remote, this includes the user's unpushed commits
     tip: str | None  # where the destination's branch is; None if the remote does not have the branch yet
@@ -37,19 +37,22 @@ class Destination:
         self._say = say
 
     def base(self) -> Base:
-        """Return the target's current state. May raise `Blocked`."""
+        """Return a snapshot of the target branch to merge onto. May raise `Blocked`."""
         self._branch.recover()
         commit = self._repository.local_target()
         return Base(commit, commit)
 
     def require_clear(self, before: str, after: str) -> None:
-        """Raise `Blocked` if the user's changes are in the way of the changes between two commits."""
+        """Raise `Blocked` if moving from `before` to `after` would overwrite the user's local changes."""
         changes = self._repository.clone.git.changed_and_added_files(before, after)
         if obstacle := self._branch.obstacle(*changes):
             raise Blocked(Kind.CHECKOUT, obstacle)
 
     def advance(self, base: Base, commit: str) -> bool:
-        """Move the target from `base` to a checked commit. Return False if the target has changed since."""
+        """Fast-forward the target branch from `base` to `commit`, which has passed the check.
+
+        Return False if the branch has moved since `base`, or if the user has edited an affected file.
+        """
         try:
             self.require_clear(base.commit, commit)
         except Blocked:  # the user edited a file during the check; merging again finds the affected branch
@@ -61,14 +64,14 @@ class Destination:
         return obstacle is None
 
     def forget(self, works: Sequence[Work]) -> None:
-        """Remove what was kept so that this work could land."""
+        """Delete the temporary remote refs of merged commits. Without a remote, this does nothing."""
 
     def sync_checkout(self) -> None:
-        """Fast-forward the user's branch to what other machines have landed, or explain why not."""
+        """Fast-forward the user's branch to the remote's. Without a remote, this does nothing."""
 
 
 class RemoteDestination(Destination):
-    """The target branch on the remote. The user's branch follows it whenever that is a fast-forward."""
+    """The target branch on the remote. The user's local branch is fast-forwarded when possible."""
 
     def __init__(self, repository: Repository, remote: Remote, say: Callable[[str], object]) -> None:
         super().__init__(repository, say)
@@ -80,7 +83,10 @@ class RemoteDestination(Destination):
         self.pushed_to = remote.label
 
     def base(self) -> Base:
-        """Fetch, and return the remote's state together with the user's unpushed commits."""
+        """Fetch the remote's target branch, and return a snapshot of it to merge onto.
+
+        The user's unpushed commits are merged into the snapshot, unless pull requests are in use.
+        """
         repository, target = self._repository, self._repository.target
         self._branch.recover()
         local = repository.local_target()  # first, so that a concurrent landing cannot make it look ahead
@@ -99,7 +105,7 @@ class RemoteDestination(Destination):
     def advance(self, base: Base, commit: str) -> bool:
         """Push a checked commit. Return False if the remote has moved.
 
-        Raise `Failed` if the commit is rejected, and `Blocked` if the push does not get that far.
+        Raise `Failed` if the push is rejected, and `Blocked` if the remote is unreachable.
         """
         if base.commit != base.tip and self.base() != base:  # the user may have withdrawn an unpushed commit
             return False
@@ -128,7 +134,7 @@ class RemoteDestination(Destination):
         return True
 
     def forget(self, works: Sequence[Work]) -> None:
-        """Delete the remote's refs for work that has landed."""
+        """Delete the temporary refs that shared the commits of `works` between machines."""
         self._remote.delete_work({commit for work in works for commit in (work.commit, *work.includes)})
 
     def sync_checkout(self) -> None:
@@ -146,7 +152,7 @@ class RemoteDestination(Destination):
             raise Blocked(Kind.REMOTE, f"cannot fetch {self._name}: {error}") from error
 
     def _follow(self, tip: str) -> None:
-        """Fast-forward the user's branch, or warn once that this is not possible."""
+        """Fast-forward the user's branch to `tip`. If that fails, warn, but do not repeat a warning."""
         try:
             warning = self._fast_forward(tip)
         except (GitError, GitKilled) as error:  # the work has landed nevertheless

@@ -1,4 +1,4 @@
-"""Build the commits that add a branch to the target, as a merge, a squash or a rebase."""
+"""Build the commits that add a branch to the target branch, as a merge, a squash or a rebase."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ FILES_SHOWN_MAX: Final = 50
 
 
 class History:
-    """Writes commits in the private clone. It moves no branch."""
+    """Creates merge, squash and rebase commits in the private clone, without updating any branch."""
 
     def __init__(
         self, repository: Repository, say: Callable[[str], object], *, may_sign: bool = True
@@ -29,9 +29,10 @@ class History:
         self._signs = may_sign and repository.signs
 
     def check_signer(self, commit: str) -> None:
-        """Sign a throwaway commit, if commits are to be signed.
+        """Test commit signing on a throwaway commit, if signing is enabled.
 
-        If that fails, raise `Blocked` with `sign = true`. Otherwise warn, and stop signing.
+        A failure raises `Blocked` if `swarm.toml` sets `sign = true`. Without that setting, a failure prints
+        a warning and turns signing off.
         """
         if self._signs:
             self.commit(f"{commit}^{{tree}}", [], "Test the signer")
@@ -39,7 +40,10 @@ class History:
     def add(
         self, worktree: Worktree, onto: str, candidate: Candidate, *, squash: bool = False
     ) -> str | NeedsChanges:
-        """Add a branch's work on top of a commit. Return the new tip, or why the work does not fit."""
+        """Apply `candidate`'s branch on top of the commit `onto`, and return the resulting commit.
+
+        Return `NeedsChanges` if there are conflicts or a submodule cannot be fetched.
+        """
         work, strategy = candidate.work, "squash" if squash else self._repository.landing.strategy
         squashed = provenance.squashed_parts(self._git, work.commit, work.includes, onto, *work.bases)
         start = (
@@ -94,7 +98,7 @@ class History:
         return self._git.text(*args, "--no-gpg-sign", stdin=stdin, env=env)
 
     def _is_signed_enough(self, onto: str, commit: str) -> bool:
-        """Return False if a merge would add an unsigned commit to a signed history."""
+        """Return True if signing is off, or if every commit in `onto..commit` is signed."""
         self.check_signer(onto)
         if not self._signs:
             return True
@@ -106,7 +110,8 @@ class History:
     ) -> str | None:
         """Replay a range of commits onto another commit, and return the new tip.
 
-        Return None if the commits include unfinished work, conflict, or do not add up to the merged `tree`.
+        Return None if a commit is an automatic work-in-progress commit, if there is a conflict, or if the
+        result differs from `tree`.
         """
         log = ("log", "-z", "--reverse", "--topo-order", "--no-merges", "--date=raw")
         fields = self._git.fields(*log, "--format=%H%x00%an%x00%ae%x00%ad%x00%B", commits, "--")
@@ -146,6 +151,9 @@ class History:
 
 
 def message_of(candidate: Candidate) -> str:
-    """Return the work's commit message. Outputs of earlier releases have none."""
+    """Return the commit message for `candidate`'s work.
+
+    Older Tessera releases stored no message, so one is then composed from the task's title and answer.
+    """
     answer = str(candidate.output.get("answer") or "")
     return candidate.work.message or compose(candidate.title, answer, "", [("Task", candidate.task.task_id)])

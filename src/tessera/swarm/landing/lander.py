@@ -1,4 +1,4 @@
-"""Assemble the worker that lands finished branches."""
+"""Build the merge worker (lander), which merges finished branches into the target branch."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ from tessera.worker.reports import Listener
 
 @contextmanager
 def polling(spec: WorkerSpec, store: Tessera, say: Callable[[str], object]) -> Iterator[Forge | None]:
-    """Yield the spec's forge, and poll it in the background. Yield None if nothing uses a forge."""
+    """Context manager that polls the forge for issues and pull request updates in the background.
+
+    Yield the forge client, or None if `spec` uses neither issues nor pull requests.
+    """
     if spec.forge is None or not spec.forge.is_polled:
         yield None
         return
@@ -55,10 +58,10 @@ def create_worker(
     quiet: bool = False,
     forge: Forge | None = None,
 ) -> Worker:
-    """Return a worker that lands the branches of all of the spec's queues.
+    """Create the worker that merges the finished branches of all queues in `spec`.
 
-    Set `once` if the worker will land only one branch, so that it does not wait for a batch to fill. Pull
-    requests need the `forge` that `polling` yields.
+    Set `once` if the worker will merge only one branch, so that it does not wait for a batch to fill. `forge`
+    is required if `spec` uses pull requests.
     """
     repository, runtime = Repository(Path(spec.repository), spec.landing, say, spec.forge), real_runtime()
     repository.create_target()

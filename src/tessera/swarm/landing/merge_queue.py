@@ -1,7 +1,7 @@
 """The merge queue: check waiting branches together, and bisect when the check fails.
 
-Each waiting branch has a thread that holds the lease of its landing task. One of these threads at a time does
-the next step for all of them. After a crash, the target's history shows what has landed.
+Each waiting branch has a thread that holds the lease of its merge task. The threads take turns to merge and
+check a batch on behalf of all of them. After a crash, the target branch's history shows what was merged.
 
 Why: docs/decisions/swarm.md#the-merge-queue
 """
@@ -43,7 +43,7 @@ RECHECK_SECONDS: Final = 10.0  # the shortest time between two checks of a faili
 
 @dataclass
 class _BrokenTarget:
-    """A target commit that fails the check without any branch."""
+    """A commit of the target branch that already fails the check before anything is merged."""
 
     commit: str
     failure: CheckFailure
@@ -53,7 +53,7 @@ class _BrokenTarget:
 
 @dataclass
 class _Batch:
-    """Branches that are merged on top of a base."""
+    """Branches that are merged one after another onto the target branch, to be checked together."""
 
     base: Base
     tips: dict[Candidate, str]  # the commit after each branch was added
@@ -64,7 +64,7 @@ class _Batch:
 
 
 class MergeQueue:
-    """A landing target that moves the destination only to commits that have passed the check."""
+    """Merges branches in batches, and moves the target branch only to commits that pass the check."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class MergeQueue:
         self._passed: set[str] = set()  # commits that have passed the check since the target last moved
 
     def land(self, candidate: Candidate) -> Outcome:
-        """Add a branch to the queue, and wait until it has landed or cannot land."""
+        """Add a branch to the merge queue, and block until its outcome is decided."""
         self._results[candidate] = None
         candidate.context.progress("waiting in the merge queue")
         try:
@@ -114,7 +114,7 @@ class MergeQueue:
         return result
 
     def _waiting(self) -> list[Candidate]:
-        """Return the waiting branches in the order in which their landings were claimed."""
+        """Return the waiting branches, in the order in which this worker claimed their merge tasks."""
         waiting = [c for c, result in self._results.copy().items() if result is None and not _is_withdrawn(c)]
         return sorted(waiting, key=lambda candidate: candidate.context.lease.claimed_at)
 
@@ -153,7 +153,10 @@ class MergeQueue:
             self._runtime.sleep(STORE_RETRY_SECONDS)
 
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
-        """Conclude the branches that landed before a crash, or as part of another branch."""
+        """Report the already merged branches in `group` as merged, and return the remaining branches.
+
+        A branch may have been merged before a crash, or as part of another branch.
+        """
         git, landed = self._repository.clone.git, {}
         self._unticked.clear()
         for candidate in group:
@@ -183,7 +186,10 @@ class MergeQueue:
         return alone[:1] or waiting
 
     def _merge(self, group: Sequence[Candidate], base: Base) -> _Batch:
-        """Add each branch to the base in turn. Conclude the branches that do not fit."""
+        """Merge each branch in `group` onto `base` in turn, and return the resulting batch.
+
+        A branch that conflicts, is blocked or needs approval is left out of the batch.
+        """
         if len(self._merged) > MERGES_KEPT_MAX:
             self._merged.clear()
         batch, tip = _Batch(base, {}), base.commit
@@ -204,9 +210,9 @@ class MergeQueue:
         return batch
 
     def _add(self, worktree: Worktree, base: Base, tip: str, candidate: Candidate) -> str | Outcome:
-        """Return the commit that adds a branch to `tip`, or why there is none.
+        """Merge `candidate` onto `tip`, and return the new commit or the outcome that stops the merge.
 
-        Bisection and retries reuse earlier commits, so these are merged and signed only once.
+        Results are cached, so that bisection and retries do not repeat a merge or a signature.
         """
         git, work = self._repository.clone.git, candidate.work
         if held := hold_for_approval(self._repository, candidate, base.commit):
@@ -269,7 +275,10 @@ class MergeQueue:
             return self._checker.run(commit, lambda: any(map(_is_withdrawn, group)), label=label)
 
     def _is_broken(self, base: Base, group: Sequence[Candidate]) -> bool:
-        """Return True if the base is known to fail the check. Check it again from time to time."""
+        """Return True if the target branch at `base` is known to fail the check.
+
+        A known failure is re-tested periodically by this method.
+        """
         if self._broken is not None and self._broken.commit != base.commit:
             self._broken = None
         if self._broken is not None and self._runtime.elapsed_us() >= self._broken.recheck_at_us:
@@ -285,7 +294,11 @@ class MergeQueue:
         self._broken = _BrokenTarget(base.commit, failure, recheck_at_us, tried) if failure else None
 
     def _blame(self, candidate: Candidate, failure: CheckFailure, base: Base) -> None:
-        """Decide whether a branch that fails on its own goes back to its agent or waits for a person."""
+        """Handle a branch that failed the check as the only branch in its batch.
+
+        The branch is normally returned to its agent. If the target branch fails the check too, the merge
+        usually waits for a person instead.
+        """
         if self._broken is None:
             self._check_base(base, [candidate])
         broken = self._broken
@@ -311,9 +324,9 @@ class MergeQueue:
         self._decide([candidate], NeedsChanges(failure.describe("the merged state")))
 
     def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:
-        """Record the commit as which each branch has landed.
+        """Report branches as merged. `landed` maps each branch to its commit on the target branch.
 
-        If these commits directly follow one another, `before` is the commit that precedes the first.
+        If those commits are consecutive, `before` is the commit that precedes the first.
         """
         self._destination.forget([candidate.work for candidate in landed])
         self._alone.difference_update(candidate.work.commit for candidate in landed)

@@ -1,4 +1,4 @@
-"""The outcomes of landing a branch. Those that end the landing task are stored as its output."""
+"""The outcomes of trying to merge a branch. Final outcomes are stored as the merge task's output."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
 
 
 class Landed(Struct, frozen=True, omit_defaults=True):
-    """The work is part of the target branch."""
+    """The agent's branch was merged into the target branch."""
 
     landed: str  # the commit that brought it in
     into: str
@@ -37,7 +37,7 @@ class Landed(Struct, frozen=True, omit_defaults=True):
 
 
 class SentBack(Struct, frozen=True):
-    """The work cannot land, and a new task will fix it."""
+    """The branch could not be merged, and a new task was enqueued for an agent to fix it."""
 
     sent_back_as: str
     branch: str
@@ -46,7 +46,7 @@ class SentBack(Struct, frozen=True):
 
 
 class Refused(Struct, frozen=True):
-    """A person decided that the work must not land."""
+    """A person decided that the branch must not be merged."""
 
     branch: str
     why: str
@@ -54,7 +54,7 @@ class Refused(Struct, frozen=True):
 
 
 class NeedsChanges(Struct, frozen=True):
-    """The work's agent has to fix something. The pipeline turns this into `SentBack`."""
+    """The branch cannot be merged until an agent fixes the problem described in `why`."""
 
     why: str
     cause: Cause = Cause.MERGE_QUEUE
@@ -63,7 +63,7 @@ class NeedsChanges(Struct, frozen=True):
 
 
 class NeedsApproval(Struct, frozen=True):
-    """A person has to decide on the landing."""
+    """A person must answer `question` before the branch can be merged."""
 
     question: str
     answer_schema: dict[str, Any] | None = None  # default: "allow" or "refuse"
@@ -71,7 +71,7 @@ class NeedsApproval(Struct, frozen=True):
 
 
 class Postponed(Struct, frozen=True):
-    """Nothing was decided, for example because another lander is at work. The landing is tried again."""
+    """The merge should be retried after `seconds`, for example because another worker is merging."""
 
     seconds: float = 0
 
@@ -80,7 +80,7 @@ Outcome = Landed | Refused | NeedsChanges | NeedsApproval | Postponed
 
 
 def parse(output: Any) -> Landed | SentBack | Refused | None:
-    """Decode the output of a landing task. Return None if it is not such an output."""
+    """Decode the output of a merge task. Return None if `output` is not a merge outcome."""
     with suppress(msgspec.ValidationError):
         return msgspec.convert(output, Landed)
     with suppress(msgspec.ValidationError):

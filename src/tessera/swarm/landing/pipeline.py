@@ -1,4 +1,4 @@
-"""Land one branch: pass it through the stages, hand it to the target, and act on the outcome."""
+"""Handle one merge task: run preliminary steps such as review, merge, and act on the outcome."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _RELEASED_PUSH_ERROR: Final = "has not taken it"
 
 @dataclass(frozen=True, eq=False)
 class Candidate:
-    """A finished branch that is waiting to land."""
+    """An agent's finished branch that is waiting to be merged."""
 
     task: TaskView  # the task that produced the branch
     output: dict[str, Any]  # that task's output
@@ -44,12 +44,12 @@ class Candidate:
 
     @property
     def is_unchanged(self) -> bool:
-        """True if the task has changed nothing, so that only its box is left to tick."""
+        """True if the task changed no files, so the merge only ticks its checkbox in the plan file."""
         return tasks.UNCHANGED in self.context.lease.brief
 
     @property
     def causes(self) -> tuple[str, ...]:
-        """The `Cause` of each time that the work has already been sent back to its agent."""
+        """The reasons why this work was returned to its agent for changes, one per earlier round."""
         returned = split_brief(self.task.brief)[1]
         if returned is None:
             return ()
@@ -57,21 +57,24 @@ class Candidate:
 
 
 class Stage(Protocol):
-    """A step that a branch must pass before it reaches the target."""
+    """A step that a branch must pass before it is merged, such as review."""
 
     def __call__(self, candidate: Candidate, /) -> Outcome | None:
         """Return None to let the branch pass, or the outcome that stops it. May raise `Blocked`."""
 
 
 class Target(Protocol):
-    """The end of the pipeline, which adds a branch to the project."""
+    """The final step that merges a branch: either the merge queue or a pull request."""
 
     def land(self, candidate: Candidate) -> Outcome:
-        """Land a branch, or explain why not. Called from one thread per branch. May raise `Blocked`."""
+        """Try to merge a branch, and return the outcome.
+
+        This is called from one thread per branch, and may raise `Blocked`.
+        """
 
 
 class Pipeline:
-    """The handler for landing tasks."""
+    """The handler for merge tasks, which takes each branch through `stages` and then `target`."""
 
     def __init__(
         self,
@@ -83,7 +86,10 @@ class Pipeline:
         *,
         quiet: bool = False,
     ) -> None:
-        """`attest` records each landing. With `quiet`, print nothing about branches that land."""
+        """Create the handler. `attest` is called after each merge to record its provenance.
+
+        With `quiet`, successful merges are not printed.
+        """
         self._repository = repository
         self._stages = stages
         self._target = target
@@ -92,7 +98,7 @@ class Pipeline:
         self._quiet = quiet
 
     def __call__(self, lease: Lease, context: Context) -> Any:
-        """Land the branch of the task that `lease` names, and return the landing task's outcome."""
+        """Process the leased merge task, and return its output, a `Release` or a `Park`."""
         candidate = _candidate(lease, context)
         again = tasks.sent_back_as(context.store, candidate.task)
         if again is not None and (returned := split_brief(again.brief)[1]):  # by a lease that then crashed
@@ -142,7 +148,9 @@ class Pipeline:
         work, context, causes = candidate.work, candidate.context, candidate.causes
         is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
-            raise Failed(f"{work.branch} was sent back {len(causes)} times and still cannot land: {why}")
+            raise Failed(
+                f"{work.branch} was sent back to an agent {len(causes)} times and still cannot land: {why}"
+            )
         earlier = split_brief(candidate.task.brief)[1]
         returned = Returned(
             **msgspec.structs.asdict(work) | {"message": "", "commit": needs.commit or work.commit},
@@ -161,7 +169,7 @@ class Pipeline:
         return SentBack(task_id, work.branch, why)
 
     def _clean_up(self, candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> None:
-        """Delete the branches whose commits have all landed."""
+        """Delete the task's branches whose commits have all been merged."""
         branches, work = self._repository.branches, candidate.work
         names = {work.branch} if branches.is_task_branch(work.branch) else set()
         for task_id in task_ids:
@@ -178,7 +186,7 @@ class Pipeline:
 
 
 def _candidate(lease: Lease, context: Context) -> Candidate:
-    """Look up the finished work that a landing task is about. Raise `Failed` if there is none."""
+    """Look up the branch that the leased merge task should merge. Raise `Failed` if there is none."""
     store = context.store
     task = store.task(lease.brief["task"])
     if task.state != "done":

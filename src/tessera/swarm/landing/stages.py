@@ -1,4 +1,4 @@
-"""The stages that a branch passes before it reaches the merge queue."""
+"""Steps before a merge: fetch the agent's commit, and ask a person to approve risky changes."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads t
 
 @dataclass(frozen=True)
 class FetchWork:
-    """Gets the branch's commit, which another machine may have made."""
+    """A pre-merge step that copies the agent's commit to the private clone, fetching if necessary."""
 
     repository: Repository
     destination: Destination
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
-        """Raise `Blocked` if the commit is unavailable and has not landed."""
+        """Obtain `candidate`'s commit. Raise `Blocked` if it cannot be found and is not yet merged."""
         work, repository = candidate.work, self.repository
         if repository.obtain(work.commit):
             return None
@@ -44,13 +44,13 @@ class FetchWork:
 
 
 def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -> Outcome | None:
-    """Ask a person if commits that are not meant for the target would land with the work.
+    """Require a person's approval when a merge would bring in unexpected commits or sandbox changes.
 
-    That happens when the work started on another branch, the target was rewritten, or the landing of a
-    dependency was cancelled. The merge queue applies this each time it merges, since all of these can happen
-    while a branch waits.
+    Unexpected commits appear when the work started on another branch, the target branch was rewritten, or a
+    dependency's merge was cancelled. This can happen while a branch waits, so call this before every merge
+    attempt.
 
-    Also ask if the work changes the settings that confine its agent.
+    Return None if the merge may proceed, and otherwise `NeedsApproval` or `Refused`.
     """
     git, target, work = repository.clone.git, repository.target, candidate.work
     log = ("log", "--format=%h %s", "--max-count=5", *work.bases, f"^{base}", "--")
@@ -67,7 +67,11 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
 
 
 def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, merged: str) -> Outcome | None:
-    """Ask a person if the commit `merged` changes a file that git would use outside the sandbox."""
+    """Require a person's approval when a merge changes a file that git runs outside the sandbox.
+
+    Examples are filter scripts and included config files. Return None if the merge may proceed, and otherwise
+    `NeedsApproval` or `Refused`.
+    """
     clone, work = repository.clone, candidate.work
     if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):
         return None
@@ -79,7 +83,10 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
 
 
 def _ask(candidate: Candidate, question: str) -> Outcome | None:
-    """Return None if a person has allowed exactly this question, and otherwise the outcome that applies."""
+    """Look up a person's answer to the approval request `question`.
+
+    Return None if it was approved, `Refused` if it was refused, and `NeedsApproval` if it has no answer yet.
+    """
     own = (candidate.context.lease.task_id, question[:QUESTION_CHARS_MAX])
     answers = [
         asked.answer
@@ -92,9 +99,10 @@ def _ask(candidate: Candidate, question: str) -> Outcome | None:
 
 
 def _changed_settings(repository: Repository, base: str, commit: str) -> list[str]:
-    """Return the files with settings of the sandbox that merging a commit into `base` could change.
+    """Return the sandbox configuration files that merging `commit` into `base` could change.
 
-    These include the targets of the checkout's links, and any `swarm.toml`, which `--config` may name.
+    These are any file named `swarm.toml`, the checkout's `.worktreeinclude`, and the files that the
+    checkout's copies of those two point to as symbolic links.
     """
     git, root = repository.clone.git, repository.root
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
@@ -111,7 +119,7 @@ def _changed_settings(repository: Repository, base: str, commit: str) -> list[st
 
 
 def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
-    """Return the branches that would land as part of this one although their own landing was cancelled."""
+    """Return the branches that `candidate` includes even though their own merges were cancelled."""
     store, includes = candidate.context.store, candidate.work.includes
     cancelled = tasks.cancelled_prerequisites(store, candidate.task) if includes else []
     return [

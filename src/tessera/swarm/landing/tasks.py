@@ -1,8 +1,8 @@
-"""The tasks that landing adds to the store, and how they relate to the user's task.
+"""Create and look up the merge tasks and follow-up tasks that belong to a user's task.
 
-Each landing is a task, `land:ID`, that depends on the task whose branch it lands. An interrupted landing is
-therefore retried like any other task. Work that cannot land goes back to its queue as `againN:ID`. These ids
-are derived, so repeating either step after a crash creates no duplicate.
+The branch of task `ID` is merged by a task `land:ID`, so an interrupted merge is retried like any other task.
+If the branch cannot be merged, an agent gets a follow-up task `againN:ID` to fix it. Both ids are derived
+from `ID`, so enqueueing again after a crash creates no duplicate.
 """
 
 from __future__ import annotations
@@ -33,21 +33,21 @@ original_id = names.original_id
 
 
 def queue_for(queue: str) -> str:
-    """Return the name of the landing queue for a queue of tasks."""
+    """Return the name of the queue that holds the merge tasks for `queue`."""
     return f"{queue}{QUEUE_SUFFIX}"
 
 
 def define_queue_for(store: Tessera, queue: str) -> str:
-    """Create the landing queue for a queue of tasks, if the key may do so, and return its name."""
+    """Create the queue of merge tasks for `queue` if the API key permits, and return its name."""
     with suppress(Forbidden, ScopeDenied):
         store.define_queue(queue_for(queue))
     return queue_for(queue)
 
 
 def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks: Sequence[str]) -> None:
-    """Enqueue the landing of a task's branch. Call this before the task is submitted.
+    """Enqueue the merge task for the branch of `task_id`. Call this before the task is submitted.
 
-    `locks` are the task's exclusive locks, which it needs again if it is sent back.
+    `locks` are the task's exclusive locks, which a follow-up task needs again if changes are required.
     """
     store.enqueue(
         queue=queue_for(queue),
@@ -60,7 +60,10 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
 
 
 def enqueue_tick(store: Tessera, queue: str, task_id: str, title: str, base: str) -> None:
-    """Enqueue a landing that only ticks the box of a task that has changed nothing since `base`."""
+    """Enqueue a merge task that only ticks a task's checkbox in its Markdown plan.
+
+    Use this for a task that finished without changing anything since the commit `base`.
+    """
     store.enqueue(
         queue=queue_for(queue),
         kind=KIND,
@@ -72,7 +75,7 @@ def enqueue_tick(store: Tessera, queue: str, task_id: str, title: str, base: str
 
 
 def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, locks: Sequence[str]) -> str:
-    """Enqueue the task that fixes work which could not land, and return its id."""
+    """Enqueue a follow-up task that asks an agent to fix an unmergeable branch. Return its id."""
     brief = split_brief(task.brief)[0]
     return store.enqueue(
         queue=task.queue,
@@ -87,9 +90,9 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
 
 
 def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
-    """Return the task that was enqueued to fix a task's work, or None if the work was not sent back.
+    """Return the follow-up task that was enqueued to fix `task`'s branch, or None if there is none.
 
-    If retention has removed that task, return the next round that the store still has.
+    If the retention policy has deleted that follow-up task, return the next one that is still stored.
     """
     returned = split_brief(task.brief)[1]
     times = returned.times if returned else 0
@@ -103,12 +106,15 @@ def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
 
 
 def landing_id(task_id: str) -> str:
-    """Return the id of the task that lands a task's branch."""
+    """Return the id of the merge task for the branch of `task_id`."""
     return derived_id("land", task_id)
 
 
 def attempts_of(task: TaskView) -> list[str]:
-    """Return the ids of the user's original task and of each task sent back since, up to `task`."""
+    """Return the ids of the original task and its follow-up tasks, in order, ending with `task`.
+
+    A follow-up task is created each time the work is returned to an agent for changes.
+    """
     returned = split_brief(task.brief)[1]
     if returned is None or not returned.task:
         return [task.task_id]
@@ -117,7 +123,10 @@ def attempts_of(task: TaskView) -> list[str]:
 
 
 def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
-    """Return the tasks that `attempts_of` names, with their requeues, as far as the store still has them."""
+    """Return the original task and its follow-up tasks up to `task`, with all their requeues.
+
+    Tasks that are no longer stored are skipped.
+    """
     found = {}
     for task_id in attempts_of(task):
         with suppress(NotFound):
@@ -130,7 +139,7 @@ def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
 
 
 def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
-    """Return the dependencies and subtasks, also indirect ones, whose landing a person has cancelled."""
+    """Return `task`'s direct and indirect dependencies and subtasks whose merge was cancelled."""
     cancelled, todo, seen = [], lineage_of(store, task), set[str]()
     while todo:
         dependent = todo.pop()
@@ -147,7 +156,10 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
 
 
 def _landing_state(store: Tessera, task: TaskView) -> str:
-    """Return "landed", or else the state of the last task or landing that deals with a task's work."""
+    """Return "landed" if `task`'s work was merged, or else the state of the latest attempt to merge.
+
+    That attempt is either a merge task or a follow-up task. A rejected review counts as "cancelled".
+    """
     landing = store.task(landing_id(task.task_id), follow=True)
     if landing.state != "done":
         return landing.state

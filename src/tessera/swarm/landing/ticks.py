@@ -1,9 +1,10 @@
-"""Tick the box of a landed task in the Markdown plan from which it came.
+"""Tick a merged task's checkbox in the Markdown plan that the task came from.
 
-If the target branch has the file, the tick is added to the commit that lands the task, after the merge and
-before the check. Ticks therefore never conflict with one another. If the target lacks the file, or the user
-is editing it, a commit would be impossible or in the user's way, so the file itself is ticked after the
-landing. Both steps can be repeated after a crash. A file that cannot be ticked never stops a landing.
+If the plan is on the target branch, the tick is added to the task's merge commit, after merging and before
+the check. Ticks therefore never conflict with each other. If the plan is not committed, or the user is
+editing it, the file on disk is ticked after the merge instead.
+
+Ticking is safe to repeat after a crash, and a failure to tick never stops a merge.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _REGULAR_FILES: Final = ("100644", "100755")
 
 
 class Ticks:
-    """Applies the `tick` setting of `[landing]`. Without it, the methods change nothing."""
+    """Ticks the checkboxes of merged tasks in their Markdown plans, if `[landing]` sets `tick`."""
 
     def __init__(self, repository: Repository, history: History, say: Callable[[str], object]) -> None:
         self._repository = repository
@@ -39,18 +40,19 @@ class Ticks:
         self._commits: dict[tuple[str, str], str] = {}  # reused, so that a passed check is not repeated
 
     def is_missing(self, tip: str, candidate: Candidate) -> bool:
-        """Return True if a commit on top of `tip` should tick the task's box."""
+        """Return True if the task's checkbox in the plan at `tip` still has to be ticked by a commit."""
         return candidate not in self._given_up and self._ticked_tree(tip, candidate) is not None
 
     def give_up(self, candidate: Candidate) -> None:
-        """Leave a box open, because the commit that only ticks it has failed the check."""
+        """Leave the task's checkbox in the plan unticked, because ticking it made the check fail."""
         self._given_up.add(candidate)
         self._warn(candidate, "the check fails")
 
     def add(self, before: str, after: str, candidate: Candidate) -> str:
-        """Return a replacement for the commit `after`, which adds a task's work to `before`, with the tick.
+        """Amend the commit `after` to tick the task's checkbox in the plan, and return the new commit.
 
-        If the work was already in `before`, the tick gets a separate commit.
+        `after` is the result of merging the task onto `before`. If the two are equal, the tick gets a commit
+        of its own. If there is nothing to tick, return `after`.
         """
         tree = self._ticked_tree(after, candidate)
         if tree is None:
@@ -66,7 +68,10 @@ class Ticks:
         return self._commits[after, tree]
 
     def update_file(self, landed: str, candidate: Candidate) -> None:
-        """Tick the user's file, unless commits keep it up to date. `landed` is a commit with the work."""
+        """Tick the task's checkbox directly in the plan file on disk, if no commit could tick it.
+
+        That is the case if the plan is missing from the commit `landed`, or if the user is editing the plan.
+        """
         if (source := self._source(candidate)) is None:
             return
         from tessera.plans import ticking  # deferred: it loads the parsers of all plan formats
@@ -79,7 +84,10 @@ class Ticks:
             self._warn(candidate, error)
 
     def _ticked_tree(self, commit: str, candidate: Candidate) -> str | None:
-        """Return a commit's tree with the task's box ticked, or None if no commit should tick it."""
+        """Return the tree of `commit` with the task's checkbox ticked in the plan file.
+
+        Return None if there is nothing to tick in that commit, or if the user is editing the plan.
+        """
         if (source := self._source(candidate)) is None:
             return None
         file = self._file(source)
@@ -125,7 +133,7 @@ class Ticks:
         return (fields[0], fields[2], name) if fields and fields[0] in _REGULAR_FILES else None
 
     def _is_being_edited(self, file: Path) -> bool:
-        """Return True if the target is checked out, and its copy of a file may have uncommitted changes."""
+        """Return True if `file` may have uncommitted changes in a checkout of the target branch."""
         checkout = self._repository.checkout
         directory = checkout.checked_out_in(self._repository.target)
         if directory is None or not directory.is_dir():
@@ -142,7 +150,7 @@ class Ticks:
 
 
 def _is_task(candidate: Candidate, task_id: str) -> bool:
-    """Return True unless the store is certain that it has no task with this id."""
+    """Return True if the task `task_id` exists. If the store cannot be queried, assume it does."""
     try:
         candidate.context.store.task(task_id)
     except TesseraError as error:

@@ -1,7 +1,7 @@
-"""Decide when a lander claims landings and starts a batch. Only one lander at a time works on a queue.
+"""Make merge workers (landers) take turns, so that only one at a time works on a queue.
 
-A lander holds the leases of all branches in its merge queue. It claims nothing while another lander holds
-any. If two claim at the same moment, at least one sees the other before its next batch, and gives way.
+A merge worker holds the lease of every merge task in its batch, and claims nothing while another worker holds
+one. If two claim at the same moment, at least one sees the other before its next batch, and backs off.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ GATHER_POLL_SECONDS: Final = 0.2
 
 
 class Turns:
-    """Coordinates one lander's slots with each other, and the lander with other landers."""
+    """Decides when a merge worker may claim another merge task, and when its batch is full enough."""
 
     def __init__(self, spec: WorkerSpec, store: Tessera, runtime: Runtime, batch_size: int) -> None:
         self._spec = spec
@@ -40,7 +40,11 @@ class Turns:
         self._has_claimed = False
 
     async def may_claim(self) -> float:
-        """Let one idle slot claim in each poll interval, and another one after each successful claim."""
+        """Return 0 if the worker may claim a merge task now, or else the seconds to wait.
+
+        Claims are limited to one per poll interval, but a successful claim allows the next one immediately.
+        No claim is allowed while another merge worker is active.
+        """
         try:
             async with asyncio.timeout(2 * POLL_SECONDS), self._polling:
                 while not self._has_claimed and self._runtime.elapsed_us() < self._poll_at_us:
@@ -52,11 +56,11 @@ class Turns:
         return POLL_SECONDS if await asyncio.to_thread(self.other_lander) else 0
 
     def claimed(self) -> None:
-        """Record that a claim succeeded, so that the next slot claims without delay."""
+        """Record that a merge task was claimed, so that the next claim is tried without delay."""
         self._has_claimed = True
 
     def other_lander(self) -> bool:
-        """Return True if another worker holds a live lease on a landing."""
+        """Return True if another worker holds an unexpired lease on a merge task."""
         now_us = self._runtime.now_us()
         with suppress(
             Forbidden, ScopeDenied
@@ -69,7 +73,10 @@ class Turns:
         return False
 
     def wait_for_more(self, waiting: Callable[[], int]) -> None:
-        """Wait while further branches are about to arrive. `waiting` counts the branches that have."""
+        """Delay a batch briefly while other tasks are in progress, so that more branches can join it.
+
+        `waiting` returns the number of branches that are already in the merge queue.
+        """
         started_us = changed_us = self._runtime.elapsed_us()
         count = waiting()
         while 0 < count < self._batch_size and self._spec.landing.check and self._expects_more(count):

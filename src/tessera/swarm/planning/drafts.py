@@ -12,10 +12,13 @@ from tessera.swarm.supervisor import validation
 
 
 def validate(swarm: Swarm, draft: Path, allow_warnings: bool) -> None:
-    """Raise `InvalidRequest` if a plan has no checklist, cannot be run, or may be misread."""
+    """Raise `InvalidRequest` if a drafted plan has no open task or cannot be run by this swarm.
+
+    Warnings from parsing the plan also count as errors, unless `allow_warnings` is set.
+    """
     plan = reading.read(draft)
     if not any(item.is_open and item.box is not None for item in plan.items):
-        raise InvalidRequest(f"{draft}:1: the answer has no open task. Start each task with `- [ ]`")
+        raise InvalidRequest(f"{draft}:1: the plan has no open task. Start each task with `- [ ]`")
     planned = tasks.of(plan, swarm.queues[0])
     validation.require_agents_for(planned, swarm)
     if not allow_warnings and (warnings := preview.warnings(plan)):
@@ -23,7 +26,10 @@ def validate(swarm: Swarm, draft: Path, allow_warnings: bool) -> None:
 
 
 def publish(draft: Path, output: Path, *, replace: bool) -> None:
-    """Copy a draft. Raise `InvalidRequest` if that fails, or if `output` exists and `replace` is false."""
+    """Copy a drafted plan to `output`.
+
+    Raise `InvalidRequest` if that fails, or if `output` exists and `replace` is false.
+    """
     content = draft.read_bytes()
     try:
         with atomic_write(output.resolve(), mode=0o666) if replace else output.open("xb") as file:

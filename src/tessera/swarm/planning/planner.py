@@ -1,4 +1,4 @@
-"""Ask an agent for a plan in a throwaway worktree, until the plan is valid."""
+"""Run an agent in a throwaway worktree to draft a plan, and ask again if the draft is invalid."""
 
 from __future__ import annotations
 
@@ -39,7 +39,8 @@ class Planner:
     Attributes:
         block: The agent's settings.
         workspaces: Launches the agent.
-        validate: Gets a plan's file, and True in the last round. Raises `InvalidRequest` to reject it.
+        validate: Called as `validate(draft_path, is_last_attempt)`. Raises `InvalidRequest` to reject the
+            draft.
         say: Receives messages for the user.
     """
 
@@ -49,10 +50,10 @@ class Planner:
     say: Callable[[str], object]
 
     def run(self, goal: str, commit: str) -> Path | None:
-        """Return the file with a valid plan for a goal, or None if a signal has interrupted the agent.
+        """Ask the agent for a plan that achieves `goal`, and return the path of the valid draft.
 
-        Every answer is saved in `.tessera/plans` as soon as it arrives, even an incomplete one.
-        Raise `InvalidRequest` if the agent fails, or has no valid plan after `ROUNDS_MAX` answers.
+        Every draft is saved in `.tessera/plans`, even an incomplete one. Return None if a signal interrupts
+        the agent. Raise `InvalidRequest` if the agent fails or writes `ROUNDS_MAX` invalid drafts.
         """
         try:
             return asyncio.run(self._run(goal, commit))
@@ -98,8 +99,8 @@ class Planner:
             except InvalidRequest as error:
                 if rounds == ROUNDS_MAX:
                     raise InvalidRequest(
-                        f"the plan is still invalid after {rounds} answers: {error}\n"
-                        f"All answers are in {draft.parent}. Fix one by hand, and check it with:"
+                        f"the plan is still invalid after {rounds} answers from the agent: {error}\n"
+                        f"Its drafts are in {draft.parent}. Fix one by hand, and check it with:"
                         f" tessera up {shlex.quote(str(draft))} --dry-run"
                     ) from None
                 self.say(f"answer {rounds} of at most {ROUNDS_MAX} is invalid: {visible(str(error))}")
@@ -108,7 +109,7 @@ class Planner:
                 return draft
 
     def _save(self, answer: str) -> Path:
-        """Write the plan in an answer to a new file, and return its path from the current directory."""
+        """Extract the plan from the agent's `answer`, save it as a draft, and return the relative path."""
         directory = self.workspaces.repository.checkout.control_path("plans")
         directory.mkdir(exist_ok=True)
         descriptor, name = tempfile.mkstemp(".md", "draft-", directory)

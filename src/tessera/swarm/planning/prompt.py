@@ -51,7 +51,7 @@ def correction(problem: str) -> str:
 
 
 def plan_in(answer: str) -> str:
-    """Return an answer without the remarks before its first heading, or the code fence around the plan."""
+    """Extract the Markdown plan from an agent's answer, dropping any preamble or code fence."""
     text = strip_escapes(answer).replace("\r\n", "\n").strip() + "\n"
     if box := _BOX.search(text):
         fences = list(_FENCE.finditer(text, 0, box.start()))

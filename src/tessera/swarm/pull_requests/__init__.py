@@ -1,4 +1,4 @@
-"""Land branches through pull requests on a forge.
+"""Merge agents' branches through pull requests on a forge.
 
 Why: docs/decisions/swarm.md#pull-requests
 """

@@ -1,4 +1,4 @@
-"""Read what has happened on a pull request."""
+"""Read a pull request's CI results, comments and reviews."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Activity(Struct, frozen=True):
 
     @property
     def fingerprint(self) -> str:
-        """A hash of everything that a landing reacts to, apart from the target branch."""
+        """A hash that changes with the pull request's head, base, draft flag, CI, comments or reviews."""
         pull_request = self.pull_request
         facts = (
             (pull_request.head, pull_request.into, pull_request.is_draft),
@@ -38,7 +38,7 @@ class Activity(Struct, frozen=True):
         return hashlib.sha256(msgspec.json.encode(facts)).hexdigest()[:16]
 
     def checks_in(self, state: str) -> list[Check]:
-        """Return the CI jobs that are pending, have passed or have failed."""
+        """Return the CI jobs in `state`, which is "pending", "passed" or "failed"."""
         return [check for check in self.checks if check.state == state]
 
 

@@ -31,7 +31,10 @@ RECHECK_US: Final = 300 * SECOND_US  # how long a failure of the check is rememb
 
 
 class Branches:
-    """Works on the branches of pull requests. `tip` is the target's commit, and `head` the branch's."""
+    """Builds, checks, pushes and deletes the branches of pull requests.
+
+    In all methods, `tip` is the target branch's latest commit and `head` is the pull request's.
+    """
 
     def __init__(
         self, repository: Repository, checker: Checker, say: Callable[[str], object], runtime: Runtime
@@ -53,7 +56,7 @@ class Branches:
             raise Blocked(Kind.REMOTE, f"cannot fetch {branch} on {self._remote.label}: {error}") from error
 
     def tip(self) -> str:
-        """Return the target's commit on the remote, which lacks the user's unpushed commits."""
+        """Fetch the target branch from the remote, and return its commit. May raise `Blocked`."""
         target, remote = self._repository.target, self._remote
         if (tip := self.fetch(target)) is None:
             advice = f"Run: git push {remote.argument} {target}"
@@ -61,7 +64,10 @@ class Branches:
         return tip
 
     def push(self, commit: str, branch: str, head: str | None) -> bool:
-        """Fast-forward a branch from `head`. Return False if another push came first."""
+        """Push `commit` to the remote `branch`, which is expected to be at `head`.
+
+        Return False if another push came first.
+        """
         try:
             self._remote.push(commit, branch)
         except GitError as error:
@@ -77,7 +83,10 @@ class Branches:
         return self._git.text("rev-parse", f"{commit}^{{tree}}")
 
     def first_commit(self, candidate: Candidate, tip: str) -> str | NeedsChanges:
-        """Return the commit with which a pull request starts, or `tip` if the work adds nothing to it."""
+        """Build the first commit to push for a new pull request, based on the target branch's `tip`.
+
+        Return `tip` itself if the work changes nothing, and `NeedsChanges` if there are conflicts.
+        """
         work = msgspec.structs.replace(candidate.work, message=texts.without_actions(message_of(candidate)))
         messages = self._git.text("log", "--format=%B", f"{tip}..{work.commit}", "--")
         closes_issues = texts.without_actions(messages) != messages
@@ -93,9 +102,10 @@ class Branches:
         return work.commit if is_needless_merge else added
 
     def next_commit(self, candidate: Candidate, tip: str, head: str, known: str | None) -> str | NeedsChanges:
-        """Return a descendant of `head` with a later round's work and `tip`, or `head` if nothing is new.
+        """Build a commit on top of the pull request's `head` that adds the agent's follow-up changes.
 
-        `known` is the head from which the agent started.
+        The target branch's `tip` is merged in too. `known` is the pull request's head at the time when the
+        agent started. Return `head` if the agent changed nothing, and `NeedsChanges` if there are conflicts.
         """
         work = candidate.work
         with self._checker.worktree(head) as worktree:
@@ -121,27 +131,37 @@ class Branches:
             return commit
 
     def updated(self, head: str, tip: str) -> str | list[str]:
-        """Return `head` with the target merged into it, or the files that conflict."""
+        """Merge the target branch's `tip` into a pull request's `head`, and return the new commit.
+
+        If there are conflicts, return the list of conflicting files instead.
+        """
         if self._git.is_ancestor(tip, head):
             return head
         with self._checker.worktree(head) as worktree:
             return self._merge(worktree, head, tip, sign=True)
 
     def conflicts(self, head: str, tip: str) -> list[str]:
-        """Return the files in which a branch conflicts with the target."""
+        """Return the files in which a pull request's `head` conflicts with the target branch's `tip`."""
         if self._git.merges_cleanly(tip, head):  # needs no worktree, which a check may be using
             return []
         with self._checker.worktree(head) as worktree:
             return worktree.merge(tip)
 
     def has_all_of(self, tip: str, commit: str, known: str | None) -> bool:
-        """Return True if a commit adds nothing to the target, into which the head `known` was merged."""
+        """Return True if the target branch's `tip` already contains every change in `commit`.
+
+        `known` is an earlier head of the pull request, which may have been squashed or rebased into `tip`.
+        """
         with self._checker.worktree(tip) as worktree:
             merged = self._merge(worktree, self._replacing(tip, known, commit), commit)
         return isinstance(merged, str) and self.tree(merged) == self.tree(tip)
 
     def check(self, candidate: Candidate, commit: str, tip: str) -> str | None:
-        """Return why a commit fails the local check. Raise `Blocked` if the target fails it as well."""
+        """Run the local check on `commit`. Return a description of the failure, or None if it passes.
+
+        Raise `Blocked` if the failure seems to come from the target branch, because `tip` also fails the
+        check.
+        """
         if (failure := self._failure(candidate, commit)) is None:
             return None
         if (broken := self._failure(candidate, tip)) is not None:
@@ -156,7 +176,10 @@ class Branches:
         return failure.describe("the merged state")
 
     def share(self, commit: str) -> None:
-        """Keep a head available to the agent of any machine, even if the branch is rewritten or deleted."""
+        """Push `commit` to a hidden ref on the remote, so that an agent on any machine can fetch it.
+
+        The ref survives if the pull request's branch is rewritten or deleted.
+        """
         self._repository.clone.export_commit(commit)
         try:
             self._remote.push_work(commit)
@@ -164,7 +187,10 @@ class Branches:
             raise Blocked(Kind.REMOTE, f"cannot push to {self._remote.label}: {error}") from error
 
     def clean_up(self, candidate: Candidate, branch: str, head: str, sources: Collection[str]) -> None:
-        """Delete the remote's branch if it is still at `head`, and the refs of the work behind it."""
+        """Delete a finished pull request's remote branch, provided that it is still at `head`.
+
+        The hidden refs and local task branches of the agent's commits in `sources` are deleted too.
+        """
         self._remote.delete_branch(branch, head)
         self._remote.delete_work(sources)
         local = self._repository.branches
@@ -185,7 +211,11 @@ class Branches:
         return failure
 
     def _replacing(self, commit: str, known: str | None, work: str) -> str:
-        """Return a stand-in for a commit that has squashed or rebased `known`, which is its merge base."""
+        """Return a temporary copy of `commit` with `known` as an extra parent, for merging `work`.
+
+        If `known` was squashed or rebased into `commit`, git cannot use it as the merge base and would report
+        false conflicts. Return `commit` itself if no such copy is needed.
+        """
         if known is None or self._git.is_ancestor(known, commit) or not self._git.is_ancestor(known, work):
             return commit
         return self._history.commit(self.tree(commit), [commit, known], "Merge base", sign=False)
@@ -202,7 +232,7 @@ class Branches:
 
 
 def describe_conflicts(other: str, files: list[str]) -> str:
-    """Return the text with which conflicts go back to the agent."""
+    """Return a message that tells the agent which `files` conflict with `other`."""
     names = ", ".join(files[:FILES_SHOWN_MAX]).encode(errors="replace").decode()
     return (
         f"Conflicts with {other} in {visible(names)}{' and others' if len(files) > FILES_SHOWN_MAX else ''}."

@@ -1,4 +1,4 @@
-"""Select the feedback on a pull request that may reach an agent, and put it into words."""
+"""Select the trusted comments and CI failures on a pull request, and format them for an agent."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ _BOT_COMMAND: Final = re.compile(r"/[a-z][\w-]*(?: [\w@-]+)?")  # such as /retes
 def requests(
     forge: Forge, activity: Activity, handled: Collection[str], listed: Collection[str]
 ) -> dict[str, str]:
-    """Return the new comments of trusted people by their keys. A bot counts only if it is `listed`."""
+    """Return the unhandled comments from trusted accounts, as a map from comment key to quoted text.
+
+    Pleasantries such as "LGTM" are skipped. So are comments from bots, unless the bot is in `listed`.
+    """
     found, room = {}, REQUESTS_CHARS_MAX
     bots = {name.lower() for name in listed}
     comments = dict(sorted(_comments(activity), key=lambda entry: entry[1].created_at))
@@ -54,7 +57,7 @@ def verdicts(forge: Forge, reviews: Sequence[Review]) -> list[Review]:
 
 
 def approvals(forge: Forge, reviews: Sequence[Review], head: str) -> list[Review]:
-    """Return the trusted approvals of a commit that still stand."""
+    """Return the approvals of the commit `head` by trusted accounts, unless later superseded."""
     return [each for each in verdicts(forge, reviews) if each.verdict == "approved" and each.commit == head]
 
 

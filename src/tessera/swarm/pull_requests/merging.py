@@ -1,4 +1,4 @@
-"""Merge a pull request, and conclude the landing of one that is merged."""
+"""Merge a pull request, and clean up once it has been merged."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ class Merger:
         self._turn = threading.Lock()
 
     def merge(self, visit: Visit, pull_request: PullRequest, if_refused: Awaited) -> Outcome | str | None:
-        """Check the merged state and merge. Return None on success, or why the check fails as text."""
+        """Run the local check on a trial merge, then ask the forge to merge the pull request.
+
+        Return None on success, the failure text if the check fails, or an `Outcome` if the merge must wait.
+        """
         if visit.state.refusals and visit.now_us < (retry_at_us := _retry_at_us(visit)):
             return visit.wait(if_refused, retry_at_us)
         while not self._turn.acquire(timeout=WAKE_SECONDS):
@@ -76,7 +79,10 @@ def _retry_at_us(visit: Visit) -> int:
 
 
 def _strategy(visit: Visit, head: str, tip: str) -> Strategy:
-    """Return the configured strategy. A rebase would drop merge commits with their resolutions."""
+    """Return the configured merge strategy, but squash instead of rebasing a branch with merges.
+
+    A rebase would drop the merge commits and their conflict resolutions.
+    """
     repository = visit.services.repository
     strategy = repository.landing.strategy or "merge"
     if strategy == "rebase" and repository.clone.git.text("rev-list", "--merges", f"{tip}..{head}", "--"):
@@ -90,7 +96,9 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
     git, head, url = repository.clone.git, pull_request.head, pull_request.url
     assert repository.remote is not None
     if pull_request.into != repository.target:
-        return Refused(work.branch, f"a person has merged {url} into {pull_request.into} instead")
+        return Refused(
+            work.branch, f"a person has merged {url} into {pull_request.into} instead of {repository.target}"
+        )
     tip = visit.branches.tip()
     merged = pull_request.merge_commit or provenance.landed_as(git, head, tip, *work.bases)
     commit = merged or tip
@@ -98,7 +106,8 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         raise Blocked(
             Kind.REMOTE,
             f"{url} was merged as {commit[:12]}, but {repository.target} on {repository.remote.label} lacks"
-            " that commit. If it was removed on purpose, cancel this landing.",
+            " that commit. Restore it or, if it was removed on purpose, cancel this merge task with"
+            " `tessera tasks cancel`.",
         )
     approvals = feedback.approvals(forge, forge.reviews(pull_request.number), head)
     checked = [Checked(check.name, head, check.state) for check in forge.checks(head)]
@@ -126,7 +135,10 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
 
 
 def _keep_later_work(visit: Visit, pull_request: PullRequest) -> None:
-    """Put the round that came too late on a branch that nothing deletes, and report that."""
+    """Save agent changes that were not yet pushed when the pull request was merged.
+
+    They go on a local branch whose name ends in `-later`. A pull request comment and a warning report this.
+    """
     candidate, commit = visit.candidate, visit.candidate.work.commit
     branch = visit.services.repository.branches.publish(f"{pull_request.branch}-later", commit)
     text = (

@@ -1,4 +1,4 @@
-"""Push a round's work to the branch of its pull request, and keep the description up to date."""
+"""Push an agent's work to its pull request's branch, and keep the description up to date."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ from tessera.swarm.runners.task_costs import used_by
 
 
 def push(visit: Visit) -> Outcome | None:
-    """Check the work and push it, which starts CI. Return None once the branch has it."""
+    """Run the local check on the agent's work, and push the work to the pull request's branch.
+
+    Return None once the branch contains the work, and otherwise the outcome that prevented the push.
+    """
     outcome = _push(visit)
     record = visit.state.record
     if outcome is None:
@@ -39,7 +42,7 @@ def push(visit: Visit) -> Outcome | None:
 
 
 def close(visit: Visit, refused: Refused) -> Refused:
-    """Close the pull request, if there is one, because a person has refused the round's work."""
+    """Close the pull request, if there is one, because a person refused the agent's latest changes."""
     if (number := visit.state.record.number) is not None:
         text = "A person has refused the agent's latest changes, which ends the task."
         texts.comment_once(visit.forge, number, "refused", visit.candidate.task.task_id, text)

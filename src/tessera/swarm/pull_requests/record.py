@@ -1,4 +1,4 @@
-"""What has to be known about a pull request in all rounds of its task."""
+"""The pull request details that are carried over each time work is returned to an agent."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ BRANCH_PREFIX: Final = "tessera-pr/"
 
 
 class Record(Struct, frozen=True, omit_defaults=True):
-    """A task's pull request. It is part of the brief of each task that is sent back.
+    """A task's pull request, and the feedback on it that has already been handled.
 
-    Feedback therefore counts as delivered in the same write that delivers it.
+    The record is stored in the input of each follow-up task. Enqueueing that task thus delivers the feedback
+    and marks it as handled in one atomic write.
     """
 
     branch: str

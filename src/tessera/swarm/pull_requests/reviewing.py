@@ -1,7 +1,7 @@
-"""Apply `[review]` to work that may already have a pull request.
+"""Enforce the `[review]` settings for a branch that is merged through a pull request.
 
-The review runs on every lease, because the settings can change while a pull request is open. It saves its
-verdicts, so no review is repeated.
+The required approvals are re-evaluated each time the merge task runs, because the settings can change while a
+pull request is open. Verdicts are saved, so a reviewer is not asked twice.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from tessera.swarm.pull_requests.visit import Visit
 
 
 def hold(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outcome | None:
-    """Return None if the work has every approval that the current settings require."""
+    """Hold back a pull request until it has the approvals that `[review]` requires.
+
+    Return None if it has them all, and otherwise the outcome for the merge task.
+    """
     state, outcome = visit.state, review(visit.candidate)
     if isinstance(outcome, Refused):
         return publishing.close(visit, outcome)
@@ -51,7 +54,7 @@ def _read_head(visit: Visit) -> None:
 
 
 def _ask_once(visit: Visit, needs: NeedsApproval) -> str:
-    """Return the id of the open question about the review, and ask it if there is none."""
+    """Ask a person to review the commit, unless that question is already open. Return its id."""
     context = visit.context
     own = (context.lease.task_id, needs.answer_schema, None)
     for asked in context.handover.questions:

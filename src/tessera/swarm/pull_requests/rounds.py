@@ -1,4 +1,4 @@
-"""Send feedback back to the agent, or hand the pull request over to a person."""
+"""Return a pull request to its agent with the feedback, or escalate it to a person."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ CHECK: Final = "the check fails"
 
 
 class Round:
-    """Decides what happens to the open feedback on one head of a pull request."""
+    """Decides how to respond to the unhandled feedback on a pull request's latest commit."""
 
     def __init__(self, visit: Visit, activity: Activity) -> None:
         self._visit, self._state = visit, visit.state
@@ -48,7 +48,11 @@ class Round:
         )
 
     def decide(self, problems: Mapping[str, str]) -> Outcome | None:
-        """Return None if nothing stands in the way. `problems` maps a kind of problem to its details."""
+        """Return the pull request to its agent, ask a person, or wait, depending on the open feedback.
+
+        `problems` maps each kind of problem, such as a CI failure, to its details. Return None if no problem
+        or comment blocks the merge.
+        """
         visit, state, asked = self._visit, self._state, self._question
         keys = {f"{kind}:{self._head[:12]}" for kind in problems}
         if asked is not None and asked.answer == RETRY and (problems or self.requests or self._is_declined):

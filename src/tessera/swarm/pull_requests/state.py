@@ -1,4 +1,4 @@
-"""The checkpoint of a landing that goes through a pull request, and what others read from it."""
+"""Save a pull request's progress in its merge task's checkpoint, and look it up for a task."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Link(Struct, frozen=True):
 
 
 class State(Struct, omit_defaults=True):
-    """The progress of one landing. Times are in microseconds, by the store's clock."""
+    """The progress of a pull request's merge task. Times are in microseconds, by the store's clock."""
 
     record: Record
     is_pushed: bool = False  # the branch has this landing's work, or needs nothing of it
@@ -70,21 +70,21 @@ class State(Struct, omit_defaults=True):
             checkpoint.save(context, KEY, self)
 
     def update(self, **fields: Any) -> None:
-        """Replace fields of the record."""
+        """Replace the given fields of `self.record`."""
         self.record = msgspec.structs.replace(self.record, **fields)
 
     def handle(self, *keys: str) -> None:
-        """Record that something has been acted on."""
+        """Mark feedback as handled. Each key identifies a comment, review, failure or answer."""
         self.update(handled=tuple(dict.fromkeys((*self.record.handled, *keys))))
 
 
 def load(context: Context) -> State | None:
-    """Return the state that this or an earlier lease of a landing has saved."""
+    """Return the pull request state from the current merge task's checkpoint, or None."""
     return read({KEY: checkpoint.read(context, KEY)})
 
 
 def read(saved: Any) -> State | None:
-    """Return the state in a landing's checkpoint, if there is one."""
+    """Return the pull request state in `saved`, a merge task's decoded checkpoint, or None."""
     try:
         return msgspec.convert(saved[KEY], State)
     except (KeyError, TypeError, msgspec.ValidationError):
@@ -92,13 +92,13 @@ def read(saved: Any) -> State | None:
 
 
 def inherited(task: TaskView) -> Record | None:
-    """Return the pull request that an agent's task was sent back with, if any."""
+    """Return the pull request that a follow-up task was created to fix, or None."""
     returned = split_brief(task.brief)[1]
     return returned.pull_request if returned else None
 
 
 def record_of(store: Tessera, task: TaskView) -> Record | None:
-    """Return what one task or landing knows about its pull request."""
+    """Return the pull request record stored with an agent's task or a merge task, or None."""
     if task.kind != tasks.KIND:
         return inherited(task)
     if state := read(store.handover(task.task_id).checkpoint):
@@ -109,7 +109,10 @@ def record_of(store: Tessera, task: TaskView) -> Record | None:
 
 
 def link_of(store: Tessera, task: TaskView) -> Link | None:
-    """Return the pull request of a user's task, given that task or any of its requeues and later rounds."""
+    """Return the pull request of `task` and what it is waiting for, or None if there is none.
+
+    `task` may be the original task, a requeue, a follow-up task or a merge task.
+    """
     latest = resolution.resolve(store, task.brief["task"] if task.kind == tasks.KIND else task.task_id)
     if latest is None or latest.task is None or latest.deciding is None:
         return None
@@ -125,7 +128,7 @@ def link_of(store: Tessera, task: TaskView) -> Link | None:
 
 
 def waiting(store: Tessera, landings: str) -> Iterator[tuple[TaskView, State]]:
-    """Yield the landings of a queue that have given up their lease to wait for the forge."""
+    """Yield each merge task in the queue `landings` that is waiting on the forge, with its state."""
     for task in tasks_in(store, landings, "ready"):
         state = read(store.handover(task.task_id).checkpoint) if task.not_before else None
         if state and state.waiting_for:

@@ -1,7 +1,7 @@
-"""The landing target that opens a pull request for a task and follows it until it is merged or closed.
+"""Merge a task's branch by opening a pull request and following it until it is merged or closed.
 
-Each lease reads the forge and does the next step that is missing. A crash or a lost response therefore
-repeats nothing and loses nothing.
+Each time the merge task runs, it reads the pull request's state and performs the next missing step. A crash
+or a lost response therefore neither repeats nor skips a step.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ CI_START_US: Final = 30 * SECOND_US  # after this, the status says that no job h
 
 
 class PullRequestTarget:
-    """Lands branches through pull requests."""
+    """Merges agents' branches through pull requests, as an alternative to the merge queue."""
 
     def __init__(
         self,
@@ -62,7 +62,10 @@ class PullRequestTarget:
         self._is_unavailable = False
 
     def land(self, candidate: Candidate) -> Outcome:
-        """Have the work reviewed, push it, open its pull request, and do whatever that needs next."""
+        """Take the next steps toward merging `candidate` through a pull request, and return the outcome.
+
+        The steps are to review the work, push it, open the pull request, respond to feedback, and merge.
+        """
         visit = Visit(self._services, candidate)
         try:
             outcome = self._step(visit)
@@ -107,7 +110,8 @@ class PullRequestTarget:
         state, repository, head = visit.state, self._services.repository, pull_request.head
         if pull_request.into != repository.target:
             advice = f"Change its base back to {repository.target}, or close it."
-            raise Blocked(Kind.REMOTE, f"{pull_request.url} now goes into {pull_request.into}. {advice}")
+            problem = f"the base branch of {pull_request.url} was changed to {pull_request.into}"
+            raise Blocked(Kind.REMOTE, f"{problem}. {advice}")
         is_known = head == state.record.head and repository.clone.import_commit(head)
         if not is_known and visit.branches.fetch(pull_request.branch) != head:
             state.waiting_for = Awaited.CI  # the forge has not noticed the latest push yet
@@ -137,7 +141,10 @@ class PullRequestTarget:
         return outcome
 
     def _advance(self, visit: Visit, seen: Activity, current: rounds.Round) -> Outcome:
-        """Wait for CI and for people, or merge a pull request that has no open feedback."""
+        """Merge a pull request with no open feedback once CI and reviews allow it, or else wait.
+
+        If `merge` is off under `[forge.pull_requests]`, wait for a person to merge.
+        """
         state, rules, pull_request = visit.state, self._services.rules, seen.pull_request
         if seen.checks_in("pending"):
             return visit.wait(Awaited.CI)
@@ -167,11 +174,11 @@ class PullRequestTarget:
 
 
 def _ended(visit: Visit, pull_request: PullRequest | None) -> Outcome | None:
-    """Return the outcome if the pull request has been merged or closed."""
+    """Return the merge task's outcome if the pull request was merged or closed, and otherwise None."""
     if pull_request is not None and pull_request.state == "merged":
         return merging.conclude(visit, pull_request)
     if pull_request is not None and pull_request.state == "closed":
-        return Refused(visit.candidate.work.branch, f"a person has closed {pull_request.url}")
+        return Refused(visit.candidate.work.branch, f"a person has closed {pull_request.url} unmerged")
     return None
 
 
@@ -197,6 +204,9 @@ def _find(visit: Visit) -> PullRequest | None:
 
 
 def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
-    """Return the keys of the new comments with which the watcher has closed the pull request."""
+    """Return the keys of Tessera's unhandled "task was cancelled" comments on the pull request.
+
+    Such a comment shows that Tessera, not a person, closed the pull request.
+    """
     keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
     return [key for key in keys if key not in visit.handled]

@@ -1,4 +1,7 @@
-"""Write a pull request's description and comments. An agent's text in them triggers nothing on the forge."""
+"""Write a pull request's description and comments.
+
+Text from agents is escaped so that it cannot close issues or mention users.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +31,16 @@ def without_actions(text: str) -> str:
 
 
 def inert(text: str) -> str:
-    """Return text that closes no issue, mentions no account, and contains no marker or known secret."""
+    """Sanitize `text` for posting on a forge.
+
+    Known secrets are redacted. Phrases that close issues, @-mentions and hidden HTML comments are disabled.
+    """
     text = recording.current().redact(text)
     return _MENTION.sub(rf"\1{_JOINER}", without_actions(text)).replace("<!--", f"<{_JOINER}!--")
 
 
 def description(summary: str, issue: str | None, facts: Sequence[str]) -> str:
-    """Return Tessera's section of a description. `issue` is a reference such as "#12"."""
+    """Return Tessera's section of a pull request description. `issue` is a reference like "#12"."""
     # The issue comes first, because the summary may leave a code block open.
     paragraphs = [f"Closes {issue}" if issue else "", inert(summary), inert(" · ".join(facts))]
     text = "\n\n".join(filter(None, paragraphs))
@@ -50,18 +56,24 @@ def updated(body: str, section: str) -> str:
 
 
 def is_own(comment: Comment) -> bool:
-    """Return True for Tessera's comments. The author says nothing, since the token may be a person's."""
+    """Return True if Tessera wrote `comment`, judging by the hidden marker at its start.
+
+    The author cannot be used for this, because Tessera may post with a person's token.
+    """
     return comment.body.startswith(_MARKER)
 
 
 def own_comments(forge: Forge, comments: Sequence[Comment], key: str) -> list[Comment]:
-    """Return the comments that Tessera has written with a key, also from another machine's account."""
+    """Return Tessera's comments whose hidden marker has the tag `key`, such as "cancelled".
+
+    Only comments by this account or another trusted account count.
+    """
     marked = [each for each in comments if each.body.startswith(f"{_MARKER}{key} ")]
     return [each for each in marked if each.author == forge.login() or forge.is_trusted(each.author)]
 
 
 def comment_once(forge: Forge, number: int, key: str, task_id: str, text: str) -> None:
-    """Comment on a pull request, unless it already has the comment with this key about this task."""
+    """Comment on a pull request, unless a comment tagged with `key` and `task_id` already exists."""
     key = f"{key} {_digest(task_id)}"
     if not own_comments(forge, forge.comments(number), key):
         forge.add_comment(number, f"{_MARKER}{key} -->\n\n{inert(text)}")

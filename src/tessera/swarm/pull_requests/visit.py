@@ -1,4 +1,4 @@
-"""One lease of a landing that goes through a pull request."""
+"""The state and helpers for one run (a visit) of a merge task that follows a pull request."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ WATCHED_SECONDS_MAX: Final = 6 * 3_600.0
 
 @dataclass(frozen=True)
 class Services:
-    """What all landings of a lander share."""
+    """The repository, forge client and settings that a merge worker uses for every pull request."""
 
     repository: Repository
     branches: Branches
@@ -45,7 +45,7 @@ class Services:
 
 
 class Visit:
-    """A landing's state during one lease, and the steps that several phases need."""
+    """One run of a pull request's merge task: the saved state, and helpers to check, save and wait."""
 
     def __init__(self, services: Services, candidate: Candidate) -> None:
         self.services, self.forge, self.branches = services, services.forge, services.branches
@@ -60,19 +60,23 @@ class Visit:
 
     @property
     def handled(self) -> set[str]:
-        """The keys of everything that was acted on in this round or an earlier one."""
+        """The keys of all comments, reviews, failures and answers handled so far on this pull request."""
         return {*(self.earlier.handled if self.earlier else ()), *self.state.record.handled}
 
     @property
     def sources(self) -> list[str]:
-        """The commits of tasks that the pull request stands for."""
+        """The original task commits whose changes this pull request contains."""
         work = self.candidate.work
         return [
             *dict.fromkeys([*(self.earlier.sources if self.earlier else ()), *work.includes, work.commit])
         ]
 
     def record_for_agent(self, *delivered: str) -> Record:
-        """Return the record with which the work is sent back, and make its head available."""
+        """Return the pull request record to give to the follow-up task that fixes the work.
+
+        The feedback keys in `delivered` are marked as handled. The pull request's head is also pushed to a
+        hidden ref, so that the agent can fetch it.
+        """
         record = self.state.record
         if record.head is not None:
             self.branches.share(record.head)
@@ -83,17 +87,20 @@ class Visit:
         )
 
     def save(self) -> None:
-        """Write the checkpoint."""
+        """Save the pull request's state in the merge task's checkpoint."""
         self.state.save(self.context)
 
     def set_head(self, head: str) -> None:
-        """Record the branch's commit."""
+        """Record `head` as the pull request's latest commit, and restart the CI timers if it is new."""
         if head != self.state.record.head or not self.state.head_at:
             self.state.update(head=head)
             self.state.head_at, self.state.failed_at = self.now_us, 0
 
     def check(self, commit: str, tip: str) -> str | None:
-        """Return why a commit fails the local check. The tree that passed last is not checked again."""
+        """Run the local check on `commit`. Return a description of the failure, or None if it passes.
+
+        The check is skipped if the commit has the same tree as the most recent commit that passed.
+        """
         command, tree = self.services.repository.landing.check, self.branches.tree(commit)
         if not command or (self.state.checked and self.state.checked.tree == tree):
             return None
@@ -102,7 +109,10 @@ class Visit:
         return why
 
     def wait(self, awaited: Awaited, until_us: int | None = None) -> Postponed:
-        """Give up the lease until the pull request changes, or at the latest until a time."""
+        """Return a `Postponed` that delays the merge task while it waits for `awaited`.
+
+        The task runs again when the pull request changes, and no later than `until_us`.
+        """
         saved, poll_seconds = self.state, self.services.settings.poll_seconds
         blockers.resolve(self.context)
         if awaited is not saved.waiting_for:
@@ -116,7 +126,10 @@ class Visit:
 
 
 def _branch_name(candidate: Candidate) -> str:
-    """Derive a name from the user's task. The time of its creation makes the name unique among stores."""
+    """Return the pull request's branch name, built from the original task's id and creation time.
+
+    The creation time keeps tasks with the same id in different stores from sharing a branch.
+    """
     task_id, created_at = tasks.attempts_of(candidate.task)[0], candidate.task.created_at
     with suppress(NotFound):
         created_at = candidate.context.store.task(task_id).created_at

@@ -1,6 +1,6 @@
-"""Wake the landings whose pull request has changed, and close the pull requests of cancelled tasks.
+"""Resume a merge task when its pull request changes, and close cancelled tasks' pull requests.
 
-The watcher keeps no state that matters. A landing that it misses is claimed when its delay ends.
+A waiting merge task also reruns by itself after a delay, so a missed change only costs time.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from tessera.swarm.supervisor.task_status import find_all
 
 @dataclass
 class _Watched:
-    """A landing between two of its leases."""
+    """The cached state of a merge task that is waiting for its pull request to change."""
 
     attempts: int
     state: State | None
@@ -42,7 +42,7 @@ class _Watched:
 
 
 class Watcher:
-    """Watches the pull requests of a spec's queues."""
+    """Watches the open pull requests of a worker's queues, and resumes their merge tasks on changes."""
 
     def __init__(
         self, forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
@@ -59,7 +59,10 @@ class Watcher:
         self._cancelled: dict[str, str | None] = {}  # the branch of each cancelled task or landing
 
     def poll(self) -> None:
-        """Look for changes once. May raise `ForgeError` and the store's errors."""
+        """Check the open pull requests once, resuming merge tasks and closing cancelled pull requests.
+
+        May raise `ForgeError` and the store's errors.
+        """
         ready = [task for queue in self._landings for task in tasks_in(self._store, queue, "ready")]
         self._watched = {task.task_id: self._watch(task) for task in ready if task.not_before}
         listed = self._forge.open_pull_requests()
@@ -106,7 +109,11 @@ class Watcher:
                 watched.state = None  # until its next lease
 
     def _has_activity(self, watched: _Watched, saved: State, pull_request: PullRequest) -> bool:
-        """Compare the fingerprints. `updated_at` is only a hint: it ignores CI and counts seconds."""
+        """Return True if the pull request's commits, CI, comments or reviews differ from `saved`.
+
+        The details are re-read periodically even if `updated_at` is unchanged, because that field ignores CI
+        and has only one-second resolution.
+        """
         if pull_request.head != saved.record.head:
             return True
         now_us = self._runtime.now_us()
@@ -122,7 +129,7 @@ class Watcher:
         return fingerprint != saved.fingerprint
 
     def _has_new_conflict(self, watched: _Watched, saved: State, tip: str | None) -> bool:
-        """Return True if the target has moved, and that may have caused or ended a conflict."""
+        """Return True if a new target branch `tip` may have created or resolved a merge conflict."""
         if tip is None or tip in (watched.tip, saved.tip) or saved.record.head is None:
             return False
         watched.tip, clone = tip, self._repository.clone

@@ -31,7 +31,7 @@ _CLAUDE_ASKS_FOR: Final = ("Bash", "Edit", "Write", "NotebookEdit")  # even if t
 
 
 class AcpAgent:
-    """One conversation with an agent program. Outside a sandbox, it is refused everything but reading."""
+    """A conversation with an agent program over ACP. Without a sandbox, the agent may only read."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class AcpAgent:
 
     @property
     def runs(self) -> list[AgentRun]:
-        """The usage of the conversation so far, once it has begun."""
+        """The tokens and cost of the conversation so far. Empty before the session starts."""
         return [self._usage.run] if self._usage.run.session else []
 
     async def ask(self, prompt: str) -> None:
@@ -120,7 +120,7 @@ class AcpAgent:
 
 
 def _read_only(program: Program) -> Program:
-    """Make a program ask before it changes anything, even in its worktree."""
+    """Configure an agent program to request permission for every change, so Tessera can refuse it."""
     if program.name == "codex":
         return replace(program, mode="read-only")
     if program.name == "claude":

@@ -26,14 +26,17 @@ class AgentError(Exception):
     """An agent could not answer. The message says why."""
 
     def __init__(self, message: str, limit: LimitSignal | None = None, *, may_be_limit: bool = True) -> None:
-        """`limit` is the program's own report. If `may_be_limit`, the message can also describe one."""
+        """Create the error. `limit` is set if the agent program reported reaching a usage limit.
+
+        `may_be_limit` says whether `message` should also be searched for signs of a usage limit.
+        """
         super().__init__(message)
         self.limit = limit
         self.may_be_limit = may_be_limit
 
 
 class CannotRun(AgentError):
-    """The program does not start, is not logged in, or rejects a setting."""
+    """The agent program does not start, is not logged in, or rejects a setting."""
 
 
 class OverBudget(AgentError):
@@ -49,7 +52,7 @@ class Agent(Protocol):
 
     @property
     def runs(self) -> list[AgentRun]:
-        """The usage that the program has reported so far, for each of its sessions."""
+        """The tokens and cost that the agent has reported so far, with one entry per session."""
 
     async def ask(self, prompt: str) -> None:
         """Send a prompt and wait for the answer. Raise `AgentError` if the agent cannot finish."""
@@ -59,7 +62,7 @@ class Agent(Protocol):
 
 
 class CommandAgent:
-    """Runs a plain command for each prompt. It has no memory, so it gets the earlier exchanges too."""
+    """An agent that runs a shell command for each prompt, passing the whole conversation on stdin."""
 
     def __init__(
         self, choice: Choice, workspaces: Workspaces, worktree: Worktree, env: Mapping[str, str]

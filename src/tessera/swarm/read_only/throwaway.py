@@ -19,9 +19,10 @@ from tessera.wake.processes import started
 
 @contextmanager
 def worktree_at(workspaces: Workspaces, commit: str, prefix: str, suffix: str = "") -> Iterator[Worktree]:
-    """Yield a new worktree, and discard it afterwards. First discard those of killed processes.
+    """Context manager that yields a temporary worktree at `commit`, and deletes it on exit.
 
-    Its name is `prefix`, this process's id and `suffix`. May raise `GitError` or `OSError`.
+    The worktree's name is `prefix`, the process id and `suffix`. Worktrees with this prefix that dead
+    processes left behind are deleted first. May raise `GitError` or `OSError`.
     """
     repository, name = workspaces.repository, f"{prefix}{os.getpid()}{suffix}"
     for old in repository.worktrees.all():
@@ -44,7 +45,7 @@ def start_agent(
     say: Callable[[str], object],
     env: Mapping[str, str] = NO_VARIABLES,
 ) -> Agent:
-    """Start a block's program or command. Raise `AgentError` if that fails.
+    """Start a read-only agent with the settings in `block`. Raise `AgentError` if that fails.
 
     `scratch` is a directory for temporary files, `say` receives the agent's progress, and `env` overrides
     its environment.

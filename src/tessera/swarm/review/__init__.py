@@ -1,1 +1,1 @@
-"""The landing stage in which a reviewer agent, a person or both decide on a commit."""
+"""The review step before a merge, in which a reviewer agent, a person or both judge a commit."""

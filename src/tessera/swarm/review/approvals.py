@@ -1,4 +1,4 @@
-"""Look up who has approved the commit that a landing is about."""
+"""Look up who has approved the commit that is being merged."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ if TYPE_CHECKING:
 
 
 def of(candidate: Candidate) -> list[str]:
-    """Return who has approved exactly the candidate's commit: the reviewer agent first, then the person."""
+    """Return the names of those who approved the commit of `candidate`, with a reviewer agent first.
+
+    Approvals of the task's earlier commits do not count.
+    """
     context = candidate.context
     review = review_in(context.store.handover(context.lease.task_id).checkpoint)
     return list(review.approvers) if review and review.commit == candidate.work.commit else []

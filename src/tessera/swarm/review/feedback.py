@@ -1,4 +1,4 @@
-"""Turn a verdict into the text that the author gets."""
+"""Format a review verdict as feedback for the agent that wrote the change."""
 
 from __future__ import annotations
 

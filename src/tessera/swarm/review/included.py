@@ -1,4 +1,4 @@
-"""Withdraw the reviews of work that has landed as part of another, reviewed branch."""
+"""Close pending reviews of commits that have already been merged as part of another branch."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ WITHDRAWN: Final = "Tessera (landed with another task)"  # the author of an answ
 
 
 def withdraw_reviews(landed: Candidate) -> None:
-    """Resume the landings that wait for a review of commits which `landed` includes."""
+    """Close the pending review questions of the commits that were merged along with `landed`.
+
+    This lets the merge tasks of those commits finish.
+    """
     store = landed.context.store
     with suppress(TesseraError):  # this key may not answer, so they end after a person's verdict
         for asked in list(blockers.all_open_questions(store, landed.context.lease.queue)):

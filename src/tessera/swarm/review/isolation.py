@@ -1,7 +1,8 @@
 """Keep a branch from configuring or instructing the agent that reviews it.
 
-Agents' settings and instructions are removed even if the branch has not changed them, because they can
-import, link to or run files that it has. The prompt quotes the target's instructions instead.
+Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are removed from the reviewer's
+worktree. Even unchanged ones are removed, because they can import or run files that the branch did change.
+The prompt quotes the target branch's instructions instead.
 """
 
 from __future__ import annotations
@@ -27,7 +28,11 @@ _WORD: Final = re.compile(r"""[^\s'";|&<>()=]+""")
 
 
 def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) -> None:
-    """Remove agents' files from a worktree at `merged`, and undo changes to files that `command` names."""
+    """Remove from a review worktree the files through which the branch could control its reviewer.
+
+    Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are deleted. Files that are
+    named in the reviewer's `command` are reset from their version in `merged` to their version in `onto`.
+    """
     words = {os.path.normpath(word) for word in _WORD.findall(command)}
     named = {*words, *(str(parent) for word in words for parent in Path(word).parents)}  # may become a link
     for name in sorted(named.intersection(git.changed_files(onto, merged))):
@@ -46,7 +51,7 @@ def without_store() -> dict[str, str]:
 
 
 def conventions(git: Git, commit: str) -> str:
-    """Return the instructions for agents at the root of a commit."""
+    """Return the text of the top-level `AGENTS.md` and `CLAUDE.md` files in `commit`."""
     entries = map(str.split, git.fields("ls-tree", "-z", commit, "--", "AGENTS.md", "CLAUDE.md"))
     blobs = dict.fromkeys(blob for mode, _, blob, _ in entries if mode.startswith("100"))
     return "\n\n".join(git.text("cat-file", "blob", blob) for blob in blobs)[:CONVENTIONS_CHARS_MAX]

@@ -1,4 +1,4 @@
-"""Load the review stage only for the landings that need it."""
+"""Import the review code lazily, when a branch first needs a review."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ def review_stage(
     say: Callable[[str], object],
     runtime: Runtime,
 ) -> Stage:
-    """Return the review stage.
+    """Return the pre-merge step that gets a branch reviewed as `[review]` requires.
 
-    Without `[review]`, it still applies to a landing whose review has begun, so that a lander with other
-    settings cannot land what a person has rejected.
+    A review that has already begun is enforced even without a `[review]` section. Otherwise a merge worker
+    with different settings could merge what a person has rejected.
     """
     loaded: list[Stage] = []
     loading = threading.Lock()

@@ -1,4 +1,4 @@
-"""Merge a branch as the merge queue would, so that reviewers see exactly what would land."""
+"""Make a trial merge of a branch, so that reviewers see exactly what the merge queue would add."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ INCLUDES_MAX: Final = 10
 
 @dataclass(frozen=True)
 class Preview:
-    """A branch that is merged into the target in a throwaway worktree."""
+    """A trial merge of a branch into the target branch, made in a throwaway worktree for review."""
 
     worktree: Worktree
     merged: str  # the commit
@@ -46,9 +46,10 @@ class Preview:
 def merged(
     workspaces: Workspaces, candidate: Candidate, onto: str, say: Callable[[str], object], runtime: Runtime
 ) -> Iterator[Preview | NeedsChanges]:
-    """Yield the result of merging a branch into the commit `onto`, or why it does not fit.
+    """Context manager that makes a trial merge of `candidate` into `onto`, and yields a `Preview`.
 
-    Raise `Blocked` if no worktree can be created.
+    If the merge fails, as with conflicts, yield `NeedsChanges` instead. Raise `Blocked` if no worktree can be
+    created.
     """
     repository = workspaces.repository
     with ExitStack() as cleanup:
@@ -89,7 +90,10 @@ def merged(
 
 
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:
-    """Return the commits with which the task itself was sent back, including its pull request's heads."""
+    """Return the commits from which the agent resumed in this task's earlier review rounds.
+
+    The heads that the task's pull request had at those times are included.
+    """
     commits = set[str | None]()
     for task in tasks.lineage_of(candidate.context.store, candidate.task):
         if returned := split_brief(task.brief)[1]:
@@ -98,7 +102,7 @@ def _earlier_rounds(candidate: Candidate) -> set[str | None]:
 
 
 def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
-    """Return the id of the user's task, followed by those of the other tasks that wrote the change."""
+    """Return the ids of all tasks that contributed to the change, with the original task first."""
     lineage = tasks.lineage_of(candidate.context.store, candidate.task)
     others = [task_id for task in lineage if has_others for task_id in (*task.children, *task.depends_on)]
     own = (tasks.attempts_of(candidate.task)[0], candidate.task.task_id, *(task.task_id for task in lineage))

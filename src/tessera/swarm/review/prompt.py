@@ -1,7 +1,7 @@
-"""What the reviewer agent is asked, and how its verdict is read.
+"""Build the reviewer agent's prompts, and parse its verdict.
 
-Each conversation has a random id, which the verdict must repeat. The author cannot know it, so nothing in the
-branch or its summary can pass for a verdict.
+Each review has a random id, which the verdict must repeat. The agent that wrote the change cannot know this
+id, so no text in the branch or its summary can pose as a verdict.
 """
 
 from __future__ import annotations
@@ -62,8 +62,8 @@ def first(
         review: The commit to review.
         diff: Its complete changes.
         preamble: The user's text for every review.
-        task: The task's brief as text.
-        conventions: The instructions for agents on the target branch.
+        task: The task's input as text.
+        conventions: The text of the target branch's `AGENTS.md` and `CLAUDE.md`.
         earlier: The feedback on the task's earlier commits.
     """
     shown = diff.limited(DIFF_CHARS_MAX)
@@ -92,29 +92,34 @@ def correction(review_id: str, problem: str) -> str:
 
 
 def numbered(diff: Diff) -> str:
-    """Return a diff as text, with the number by which a comment names each line."""
+    """Format a diff with line numbers for review comments. Removed lines get negative numbers."""
     return "\n".join(_numbered_lines(diff))
 
 
 def verdict_in(review_id: str, message: str) -> Verdict:
-    """Return the verdict that ends a message. Raise `ValueError` with the problem if there is none."""
+    """Parse the JSON verdict at the end of the reviewer agent's `message`.
+
+    Raise `ValueError`, with a reason to show to the agent, if the verdict is missing or invalid.
+    """
     document = _last_object(message.rstrip().removesuffix("```").rstrip())
     if document is None:
-        raise ValueError("the message does not end with a JSON object")
+        raise ValueError("the reviewer's message does not end with a JSON object")
     if document.get("review") != review_id:
-        raise ValueError("`review` is not the id of this review")
+        raise ValueError("the verdict's `review` field does not match the id given in the prompt")
     try:
         answer = msgspec.convert(document, _Answer)
         size = len(msgspec.json.encode(answer))
     except (msgspec.MsgspecError, UnicodeError) as error:
         raise ValueError(fitted(ascii(str(error)), 200)) from None
     if size > VERDICT_BYTES_MAX:
-        raise ValueError("it is too long, so keep only the most important comments")
+        raise ValueError(
+            f"the verdict is too long (over {VERDICT_BYTES_MAX:,} bytes): keep only the main comments"
+        )
     verdict = Verdict(answer.decision, answer.comment, answer.comments)
     if any(abs(comment.line) > 2**31 for comment in verdict.comments):
-        raise ValueError("a `line` is out of range")
+        raise ValueError("a comment's `line` is out of range: use a line number from the diff")
     if verdict.decision == REQUEST_CHANGES and not verdict.has_reasons:
-        raise ValueError("it requests changes without saying which")
+        raise ValueError("the verdict requests changes without saying which: add a `comment`")
     return verdict
 
 

@@ -44,7 +44,10 @@ _OVER_BUDGET: Final = "has spent its budget for one review"
 
 
 class GaveUp(Exception):
-    """The agent gives no verdict, and another try is pointless. The message completes "The reviewer …"."""
+    """The reviewer agent produced no verdict, and retrying would not help.
+
+    The message has no subject, because "The reviewer" is put before it.
+    """
 
 
 class Limited(Exception):
@@ -90,7 +93,7 @@ class Reviewer:
         return BUDGET_WAIT_SECONDS if budget and budget.is_exhausted(has_work=True) else 0
 
     def review(self, candidate: Candidate, preview: Preview, save: Callable[[Verdict], object]) -> None:
-        """Run a new conversation, and call `save` as soon as it has a verdict.
+        """Have the reviewer agent review `preview` in a new conversation, and pass its verdict to `save`.
 
         Raises:
             AgentError: The program failed, and may succeed next time.
@@ -117,7 +120,11 @@ class Reviewer:
             raise
 
     def _prepare(self, candidate: Candidate, preview: Preview, review_id: str) -> str:
-        """Prepare the worktree, and return the prompt. Setup does not run, because the branch controls it."""
+        """Prepare the review worktree, and return the reviewer's prompt.
+
+        The setup command is not run, because it would execute the branch's code, which could tamper with the
+        review.
+        """
         git, worktree, onto = self._workspaces.repository.clone.git, preview.worktree, preview.review.onto
         self._workspaces.adopt_sandbox()
         worktree.reset(preview.merged)
@@ -194,7 +201,7 @@ class Reviewer:
 
 
 class _Jobs:
-    """Records each run of an agent as a model job of the landing."""
+    """Records the reviewer agent's tokens and cost as LLM call records of the merge task."""
 
     def __init__(self, context: Context, agent: Agent) -> None:
         self._context = context

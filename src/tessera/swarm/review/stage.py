@@ -1,7 +1,8 @@
 """The review stage: first the reviewer agent decides, then a person.
 
-The diff, the agent's verdict and the approvers are saved in the landing's checkpoint, and a person's verdict
-is the answer to the landing's question. A new commit has a new landing, and so inherits no approval.
+The diff, the agent's verdict and the approvers are saved in the merge task's checkpoint. A person gives a
+verdict by answering a question on that task. Each new commit gets a new merge task, so no approval carries
+over.
 
 Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
 """
@@ -46,7 +47,7 @@ ESCALATION_BYTES_MAX: Final = 600
 
 
 class ReviewStage:
-    """Lets a branch pass only if everyone whom `[review]` names has approved its commit."""
+    """A pre-merge step that requires the approvals set under `[review]` in `swarm.toml`."""
 
     def __init__(
         self,
@@ -70,7 +71,11 @@ class ReviewStage:
         self._reviewer = Reviewer(block, spec, store, workspaces, say, runtime) if block else None
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
-        """Return None if the commit is approved or has already landed. May raise `Blocked`."""
+        """Get `candidate` reviewed. Return None if it is approved or already merged.
+
+        Otherwise return the outcome that stops the merge, such as `NeedsChanges` or `NeedsApproval`. May
+        raise `Blocked`.
+        """
         review, work = _saved(candidate), candidate.work
         onto = self._target()
         if provenance.landed_as(self._git, work.commit, onto, *work.bases):
@@ -90,7 +95,7 @@ class ReviewStage:
         return self._decide(candidate, review)
 
     def _target(self) -> str:
-        """Return the commit to which the branch would be added."""
+        """Return the current commit of the target branch, against which the review's diff is made."""
         with self._fetching:
             base = self._destination.base()
         return base.tip if base.tip and self._workspaces.repository.uses_pull_requests else base.commit
@@ -188,7 +193,10 @@ class ReviewStage:
         return NeedsApproval(questions.text_for(review), questions.schema_for(review), notice)
 
     def _objection(self, candidate: Candidate, review: Review) -> Refused | NeedsChanges | None:
-        """Return the outcome if a person has decided against the commit, whatever has changed since."""
+        """Return `Refused` if a person rejected this commit, or `NeedsChanges` if they asked for changes.
+
+        Otherwise return None. The verdict holds even if the settings or the target branch have changed since.
+        """
         answer = _answer(candidate.context, review) if review.was_asked else None
         if answer is None or answer[0].decision == APPROVE:
             return None
